@@ -77,14 +77,12 @@ impl Ready {
             tracing::warn!(%service, %algorithm, "a host key's certificate has ended and is not shown; sign the key again");
         }
         let certificates = shown.iter().filter(is_current);
-        let config = Config {
-            keys: shown.iter().map(|identity| identity.key.clone()).collect(),
-            certificates: certificates
-                .filter_map(|identity| identity.certificate.clone())
-                .collect(),
-            preferred: offer.preferred.clone(),
-            ..config(&settings.spec)
-        };
+        let mut config = config(&settings.spec);
+        config.keys = shown.iter().map(|identity| identity.key.clone()).collect();
+        config.certificates = certificates
+            .filter_map(|identity| identity.certificate.clone())
+            .collect();
+        config.preferred = offer.preferred.clone();
         let ends = shown.iter().filter_map(|identity| identity.certified_until());
         let names: Vec<&str> = algorithms.iter().map(|algorithm| algorithm.as_str()).collect();
         let unfit = if names.is_empty() {
@@ -201,32 +199,31 @@ fn config(settings: &Service) -> Config {
     let seconds = |number: u32| (number > 0).then(|| Duration::from_secs(number.into()));
     let (idle, keepalive) = (seconds(settings.idle_seconds), seconds(settings.keepalive_seconds));
     let asks_in_time = keepalive.is_some_and(|keepalive| idle.is_some_and(|idle| keepalive < idle));
-    Config {
-        server_id: SshId::Standard("SSH-2.0-Argosy".into()),
-        methods: methods(None),
-        // The wait after failed tries is our own, by address and account.
-        auth_rejection_time: Duration::ZERO,
-        auth_rejection_time_initial: Some(Duration::ZERO),
-        limits: Limits {
-            rekey_write_limit: rekey_bytes,
-            rekey_read_limit: rekey_bytes,
-            rekey_time_limit: Duration::from_secs(settings.ssh.rekey_seconds.into()),
-        },
-        // Never less than is granted later: russh ends a connection on which more than twice this comes between its own
-        // word that new keys are due and the client's. On a long line all that was granted does.
-        window_size: WINDOW_FULL,
-        maximum_packet_size: limits::PACKET_BYTES,
-        event_buffer_size: limits::MESSAGES_MAX,
-        // The question for the methods (`none`) counts as a try.
-        max_auth_attempts: settings.login_attempts_max.saturating_add(1) as usize,
-        // The exact idle time is kept by `connection`; this one also ends a write that the peer does not take. It would
-        // end a long request too, but for answers to keepalives.
-        inactivity_timeout: idle.filter(|_| asks_in_time).map(|idle| idle + Duration::from_secs(5)),
-        keepalive_interval: keepalive,
-        keepalive_max: limits::KEEPALIVES_MAX,
-        nodelay: true,
-        ..Config::default()
-    }
+    let mut config = Config::default();
+    config.server_id = SshId::Standard("SSH-2.0-Argosy".into());
+    config.methods = methods(None);
+    // The wait after failed tries is our own, by address and account.
+    config.auth_rejection_time = Duration::ZERO;
+    config.auth_rejection_time_initial = Some(Duration::ZERO);
+    config.limits = Limits {
+        rekey_write_limit: rekey_bytes,
+        rekey_read_limit: rekey_bytes,
+        rekey_time_limit: Duration::from_secs(settings.ssh.rekey_seconds.into()),
+    };
+    // Never less than is granted later: russh ends a connection on which more than twice this comes between its own
+    // word that new keys are due and the client's. On a long line all that was granted does.
+    config.window_size = WINDOW_FULL;
+    config.maximum_packet_size = limits::PACKET_BYTES;
+    config.event_buffer_size = limits::MESSAGES_MAX;
+    // The question for the methods (`none`) counts as a try.
+    config.max_auth_attempts = settings.login_attempts_max.saturating_add(1) as usize;
+    // The exact idle time is kept by `connection`; this one also ends a write that the peer does not take. It would
+    // end a long request too, but for answers to keepalives.
+    config.inactivity_timeout = idle.filter(|_| asks_in_time).map(|idle| idle + Duration::from_secs(5));
+    config.keepalive_interval = keepalive;
+    config.keepalive_max = limits::KEEPALIVES_MAX;
+    config.nodelay = true;
+    config
 }
 
 #[cfg(test)]
