@@ -252,6 +252,20 @@ fn a_list_of_macs_host_keys_or_signatures_holds_on_every_node_from_the_next_conn
 }
 
 #[test]
+fn a_host_key_that_may_not_be_shown_takes_nothing_from_the_keys_of_users() {
+    let shared = shared();
+    let mut account = Account::create(&shared);
+    account.key = shared.path(&format!("{}-rsa", account.name));
+    keygen(&["-t", "rsa", "-b", "2048", "-N", "", "-f", account.key.to_str().unwrap()]);
+    account.change(&shared, 0, json!({"keys": [crate::rig::account::public(&account.key)]}));
+    let fields = json!({"host_keys": all_host_keys(&shared), "ssh": {"host_key_algorithms": ["ssh-ed25519"]}});
+    let service = Service::create(&shared, &fields);
+    let login = service.login(&account, 0);
+    assert_eq!(shown(&login, "rsa"), None);
+    assert!(comes_in(&login, &[]));
+}
+
+#[test]
 fn a_host_certificate_spares_clients_the_question_for_the_key() {
     let shared = shared();
     let account = Account::create(&shared);
@@ -264,7 +278,7 @@ fn a_host_certificate_spares_clients_the_question_for_the_key() {
     let login = service.login(&account, 2);
     let sign = |kind: &[&str], name: &str| {
         let signer = ["-s", authority.to_str().unwrap(), "-I", "nodes", "-n", name];
-        keygen(&[&signer, kind, &["-V", "-1d:+1d", key.to_str().unwrap()]].concat());
+        keygen(&[&signer, &["-V", "-1d:+1d"][..], kind, &[key.to_str().unwrap()]].concat());
         std::fs::read_to_string(file("key-cert.pub")).unwrap()
     };
     let path = "/api/v1/host-key/certified?wait=enforced&timeout=10s";
@@ -281,6 +295,11 @@ fn a_host_certificate_spares_clients_the_question_for_the_key() {
     for (certificate, word) in [
         (sign(&[], &account.name), "user's certificate"),
         ("ssh-ed25519 AAAA".to_owned(), "no OpenSSH certificate"),
+        (sign(&["-h", "-V", "+1d:+2d"], "node"), "not valid yet"),
+        (
+            sign(&["-h", "-O", "critical:odd@example.org=1"], "node"),
+            "critical options",
+        ),
     ] {
         let said = put(&certificate).problem(&[400, 422]).json().to_string();
         assert!(said.contains(word), "{said}");

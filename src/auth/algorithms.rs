@@ -182,6 +182,12 @@ pub fn signs_as(algorithm: &str, name: &str) -> bool {
     algorithm == name || is_rsa(algorithm) && is_rsa(name)
 }
 
+/// Whether `settings` leave a host key of `algorithm` anything to sign with.
+pub fn may_show(settings: &SshSettings, algorithm: &str) -> bool {
+    let offered = chosen(settings, List::HostKeys);
+    offered.iter().any(|name| signs_as(algorithm, name))
+}
+
 /// Refuses settings that name what is not known or should not be offered, that name something twice, or that leave
 /// nothing for the service's host keys, whose algorithms are `host_keys`.
 pub fn check(settings: &SshSettings, host_keys: &[&str]) -> Result<(), Unfit> {
@@ -201,8 +207,7 @@ pub fn check(settings: &SshSettings, host_keys: &[&str]) -> Result<(), Unfit> {
         }
     }
     let offered = chosen(settings, List::HostKeys);
-    let fits = |host_key: &&str| offered.iter().any(|name| signs_as(host_key, name));
-    if !host_keys.is_empty() && !host_keys.iter().any(fits) {
+    if !host_keys.is_empty() && !host_keys.iter().any(|host_key| may_show(settings, host_key)) {
         let by = if settings.host_key_algorithms.is_empty() {
             format!("the policy `{}` shows", policy_word(settings.policy))
         } else {

@@ -60,8 +60,8 @@ pub fn host_certificate_end(line: &str) -> Option<(String, UnixMillis)> {
 }
 
 /// Reads the line of a `-cert.pub` file that certifies the host key `public` (`algorithm base64`). Gives it without the
-/// comment. Refused with the reason: a user's certificate, another key's, a weak or wrong signature, one that has ended
-/// `now`, where that is asked.
+/// comment. Refused with the reason: a user's certificate, another key's, a weak or wrong signature, one with critical
+/// options, one that does not hold `now`, where that is asked.
 pub fn parse_host_certificate(line: &str, public: &str, now: Option<UnixMillis>) -> Result<String, String> {
     if line.len() > KEY_BYTES_MAX {
         return Err(format!("has {} bytes, over the limit of {KEY_BYTES_MAX}", line.len()));
@@ -79,6 +79,13 @@ pub fn parse_host_certificate(line: &str, public: &str, now: Option<UnixMillis>)
     let end = moment(certificate.valid_before());
     if end.zip(now).is_some_and(|(end, now)| end <= now) {
         return Err("has ended; sign the host key again".to_owned());
+    }
+    // It would take the place of the one that clients accept.
+    if now.is_some_and(|now| moment(certificate.valid_after()).is_none_or(|start| now < start)) {
+        return Err("is not valid yet; set it once it is, or sign the host key again with `-V -5m:+52w`".to_owned());
+    }
+    if !certificate.critical_options().is_empty() {
+        return Err("has critical options, for which clients refuse it; sign the host key without `-O`".to_owned());
     }
     certificate.set_comment("");
     certificate

@@ -22,7 +22,7 @@ pub struct Service {
     pub port: u16,
     /// Where to listen; `None`: the node's own `service_address`.
     pub address: Option<IpAddr>,
-    /// Host keys to show, the first the most preferred (SSH).
+    /// Host keys to show; of several with one algorithm the first (SSH).
     pub host_keys: Vec<Name>,
     /// Shown before signing in; empty: none.
     pub banner: String,

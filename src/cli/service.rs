@@ -51,7 +51,7 @@ impl Noun for Service {
         }
         let is_ssh = spec.get("kind").is_some_and(|kind| kind == KindArg::Sftp.word());
         if is_ssh && !spec.contains_key("host_keys") {
-            put(spec, "host_keys", Some(every_host_key(context).await?));
+            put(spec, "host_keys", Some(usual_host_keys(context).await?));
         }
         Ok(())
     }
@@ -187,7 +187,7 @@ pub struct ServiceArgs {
     /// The TCP port
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     port: Option<u16>,
-    /// A host key to show, the most preferred first; can be repeated
+    /// A host key to show, one of each algorithm; can be repeated. A new service without it shows what the others show
     #[arg(long, value_name = "NAME", value_parser = edit::name)]
     host_key: Vec<String>,
     /// Listen on this address on every node, instead of each node's own service address
@@ -296,13 +296,26 @@ impl Given for ServiceArgs {
     }
 }
 
-/// Without `--host-key`, all host keys are shown; there must be one.
-async fn every_host_key(context: &Context) -> Result<Vec<Value>, CliError> {
-    let keys = read::all(context, Kind::HostKey, &read::ListArgs::default()).await?;
-    if keys.is_empty() {
-        return Err(CliError::failed(
-            "there is no host key yet; make one with `argosy host-key create main`",
-        ));
+/// Without `--host-key`: what all other services show, or else the only one. Any other may be retired, or only announced.
+async fn usual_host_keys(context: &Context) -> Result<Value, CliError> {
+    let all = read::ListArgs::default();
+    let services = read::all(context, Kind::Service, &all).await?;
+    let lists = services.iter().map(|service| &service["spec"]["host_keys"]);
+    let mut lists: Vec<&Value> = lists.filter(|list| !list[0].is_null()).collect();
+    lists.dedup();
+    if let [usual] = lists[..] {
+        return Ok(usual.clone());
     }
-    Ok(keys.into_iter().map(|key| key["name"].clone()).collect())
+    let keys = read::all(context, Kind::HostKey, &all).await?;
+    let names: Vec<&str> = keys.iter().filter_map(|key| key["name"].as_str()).collect();
+    match names[..] {
+        [] => Err(CliError::failed(
+            "there is no host key yet; make one with `argosy host-key create main`",
+        )),
+        [only] => Ok(json!([only])),
+        _ => Err(CliError::usage(format!(
+            "say with --host-key which the service shows; there are {}",
+            names.join(", ")
+        ))),
+    }
 }

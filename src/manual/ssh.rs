@@ -8,6 +8,8 @@
 //! also when they agree on new keys later.
 //!
 //! **Host keys.** A service shows one key of each algorithm: the first of its list, with its certificate if it has one.
+//! Have the Ed25519 key signed first: while only another has a certificate, OpenSSH clients that know only the Ed25519
+//! key ask for that certificate and are shut out, and the log warns of it. One that is not valid yet is refused.
 //! A certificate that has ended is shown no more; the key itself still is. The end is told ahead like that of a TLS
 //! certificate: by `certificate-expiring`, and by `argosy_certificate_not_after_seconds` with the label `host_key`.
 //!
@@ -20,7 +22,7 @@
 //! 3. `argosy service set sftp --host-key next --wait`, with its keys of other algorithms too. Sessions that run go on;
 //!    naming the old key again is the way back.
 //!
-//! Clients do not learn the next key by themselves (OpenSSH's `UpdateHostKeys`): russh 0.66 lets a server neither send
+//! Clients do not learn the next key by themselves (OpenSSH's `UpdateHostKeys`): russh 0.67 lets a server neither send
 //! `hostkeys-00@openssh.com` nor answer `hostkeys-prove-00@openssh.com`.
 //!
 //! **Exports** without credentials have neither private host keys nor their certificates. Applied where the key is,
@@ -30,7 +32,7 @@
 //! success, is forgotten with the user name, is judged again with the second, and both must hold for as long as the
 //! session lasts. keyboard-interactive asks for the password and counts as one. DSA keys are taken where a service has
 //! `legacy_dsa`, and nowhere else. Security keys (`sk-...`) let in; whether they were touched is left to the key: russh
-//! 0.66 verifies their signatures and hands the flag for a touch to nobody, so that a key made with `no-touch-required`
+//! 0.67 verifies their signatures and hands the flag for a touch to nobody, so that a key made with `no-touch-required`
 //! lets in without one, unlike with OpenSSH's server.
 //!
 //! **User certificates.** Those of the service's `user_authorities` count as keys. They must name a principal that the

@@ -1,6 +1,6 @@
-//! Opens the catalog's sealed host keys into memory, once per change.
+//! Opens the catalog's sealed host keys into memory, once per change, and says which of them a service shows.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use zeroize::Zeroizing;
 
 use super::limits;
 use crate::auth::HostIdentity;
-use crate::catalog::{HostKey, View};
+use crate::catalog::{HostKey, Service, View};
 use crate::ids::Name;
 
 /// Opens what the cluster has sealed: context and sealed bytes to secret, or why not.
@@ -27,6 +27,19 @@ pub const LATE: &str = "no answer in time from the members that hold its data ke
 /// The context under which a host key is sealed.
 pub fn context(name: &Name) -> Vec<u8> {
     format!("host-key/{name}").into_bytes()
+}
+
+/// What `service` shows: the first key of each algorithm in its list, where that is open. A later one waits for its turn,
+/// also where the first cannot be opened, and also with a certificate, which OpenSSH asks for before the plain key that
+/// it knows: clients would take the node for an impostor.
+pub fn shown(view: &View, service: &Service, opened: &Opened) -> Vec<Arc<HostIdentity>> {
+    let mut seen = BTreeSet::new();
+    let is_first = |name: &&Name| {
+        let key = view.host_keys.get(*name);
+        key.is_none_or(|key| seen.insert(key.spec.algorithm.clone()))
+    };
+    let first = service.host_keys.iter().filter(is_first);
+    first.filter_map(|name| opened.get(name).cloned()).collect()
 }
 
 /// Keeps opened keys as the view has them.
@@ -90,5 +103,45 @@ impl HostKeys {
         };
         let text = std::str::from_utf8(&secret).map_err(|_| "the opened key is no text".to_owned())?;
         HostIdentity::parse(text, key.certificate.as_deref()).map_err(|reason| format!("the opened key {reason}"))
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::catalog::testing::object;
+    use crate::clock::UnixMillis;
+
+    #[test]
+    fn a_key_that_waits_for_its_turn_is_not_shown_in_the_place_of_one_that_cannot_be_opened() {
+        let (mut view, mut all) = (View::default(), Opened::new());
+        let mut service = Service::sftp(22, Vec::new());
+        for (word, algorithm) in [
+            ("present", "ssh-ed25519"),
+            ("other", "ecdsa-sha2-nistp256"),
+            ("next", "ssh-ed25519"),
+        ] {
+            let (public, private) = crate::auth::generate_host_key(algorithm).unwrap();
+            let key = HostKey {
+                algorithm: algorithm.to_owned(),
+                public,
+                sealed_private: Vec::new(),
+                certificate: None,
+                created_at: UnixMillis(0),
+            };
+            let name = Name::parse(word).unwrap();
+            view.host_keys.insert(name.clone(), object(word, key));
+            all.insert(name.clone(), Arc::new(HostIdentity::parse(&private, None).unwrap()));
+            service.host_keys.push(name);
+        }
+        for (closed, expected) in [("", &["present", "other"][..]), ("present", &["other"])] {
+            let mut opened = all.clone();
+            opened.retain(|name, _| name.as_str() != closed);
+            let name_of = |key| all.iter().find(|(_, known)| Arc::ptr_eq(known, key)).unwrap().0;
+            let shown = shown(&view, &service, &opened);
+            let names: Vec<&str> = shown.iter().map(|key| name_of(key).as_str()).collect();
+            assert_eq!(names, expected, "closed: {closed}");
+        }
     }
 }

@@ -173,12 +173,7 @@ impl Ports {
             let Some(address) = object.spec.endpoint(&self.node, self.service_address) else {
                 continue;
             };
-            let keys: Vec<_> = object
-                .spec
-                .host_keys
-                .iter()
-                .filter_map(|key| opened.host_keys.get(key).cloned())
-                .collect();
+            let keys = host_keys::shown(view, &object.spec, opened.host_keys);
             let kind = object.spec.kind;
             if keys.is_empty() && kind.is_ssh() {
                 let reason = "none of its host keys is usable; give it one: argosy host-key create".to_owned();

@@ -3,7 +3,7 @@
 //!
 //! Reads answer the public half and its fingerprint. A write that names neither another algorithm nor another private key
 //! keeps the present pair, and with it the present certificate unless it names `certificate`, be it as null; to exchange
-//! a pair for another of its kind, make one under a new name and let the services show both for a while.
+//! a pair for another of its kind, make one under a new name, tell clients of it, and then name it in the services.
 
 use serde_json::{Value, json};
 

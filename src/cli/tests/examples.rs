@@ -67,16 +67,19 @@ fn no_example_leaves_a_token_where_others_can_read_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_host_key_that_is_made_to_be_announced_is_shown_by_no_service_before_it_is_named() {
     let served = Served::new().await;
-    let shown = || {
+    let shown = |service: &str| {
         let view = served.node.cluster.view();
-        let keys = view.services.get("sftp").unwrap().spec.host_keys.clone();
+        let keys = view.services.get(service).unwrap().spec.host_keys.clone();
         keys.iter().map(ToString::to_string).collect::<Vec<_>>()
     };
     served.run("host-key create main", 0);
     served.run("service create sftp --port 2022", 0);
     served.run("host-key create next", 0);
     served.run("host-key show next", 0);
-    assert_eq!(shown(), ["main"]);
+    served.run("service create second --port 2023", 0);
+    assert_eq!([shown("sftp"), shown("second")], [["main"]; 2]);
     served.run("service set sftp --host-key next", 0);
-    assert_eq!(shown(), ["next"]);
+    assert_eq!(shown("sftp"), ["next"]);
+    // The others do not agree.
+    served.run("service create third --port 2024", 2);
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 /// Channels open at one time in one connection.
 pub const CHANNELS_MAX: usize = 10;
 /// Channels of one connection that have ended by our own word, after which it ends with the next program if nothing
-/// else is in use there: russh 0.66 keeps some 4 KiB of each until then. A client that runs a program for each file
+/// else is in use there: russh 0.67 keeps some 4 KiB of each until then. A client that runs a program for each file
 /// connects anew by itself; one that is refused a channel takes it for the file's fault.
 pub const CHANNELS_ENDED_MANY: usize = 2_000;
 /// The same after which a further one is refused.

@@ -15,16 +15,17 @@ mod program;
 mod proving;
 mod refusals;
 
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
+use russh::keys::{Algorithm, Certificate, PrivateKey};
 use russh::server::Config;
 use russh::{Limits, MethodKind, MethodSet, SshId};
 
 use algorithms::Offer;
 
+use crate::auth::algorithms::may_show;
 use crate::auth::{self, HostIdentity, Missing};
 use crate::catalog::{Object, Service};
 use crate::clock::UnixMillis;
@@ -34,7 +35,7 @@ use crate::listener::{Accepted, Flood, Serve, Serving, Terms};
 use super::Node;
 use super::sftp::flow::{NodeFlow, WINDOW_FULL};
 
-/// Gives the host keys that are shown now, the most preferred first; read at each accept.
+/// Gives the host keys that are shown now, one of each algorithm at most; read at each accept.
 pub type HostKeySource = Arc<dyn Fn() -> Arc<Vec<Arc<HostIdentity>>> + Send + Sync>;
 
 /// One service of the kind `sftp`.
@@ -68,7 +69,9 @@ struct Ready {
 
 impl Ready {
     fn new(settings: Arc<Object<Service>>, host_keys: Arc<Vec<Arc<HostIdentity>>>, now: UnixMillis) -> Self {
-        let shown = first_of_each_algorithm(&host_keys);
+        // One that may sign with nothing is left out: russh would else keep its algorithm from users' keys too.
+        let may_sign = |identity: &&Arc<HostIdentity>| may_show(&settings.spec.ssh, identity.algorithm().as_str());
+        let shown: Vec<_> = host_keys.iter().filter(may_sign).cloned().collect();
         let algorithms: Vec<_> = shown.iter().map(|identity| identity.algorithm()).collect();
         let offer = Offer::new(&settings.spec.ssh, &algorithms);
         let is_current = |identity: &&Arc<HostIdentity>| identity.certified_until().is_none_or(|end| now < end);
@@ -83,8 +86,16 @@ impl Ready {
             .filter_map(|identity| identity.certificate.clone())
             .collect();
         config.preferred = offer.preferred.clone();
+        if hides_ed25519(&config) {
+            tracing::warn!(
+                service = %settings.name,
+                "another host key has a certificate and the Ed25519 one has none: OpenSSH clients that know only that one \
+                 are shut out; have it signed too"
+            );
+        }
         let ends = shown.iter().filter_map(|identity| identity.certified_until());
-        let names: Vec<&str> = algorithms.iter().map(|algorithm| algorithm.as_str()).collect();
+        let listed: Vec<_> = host_keys.iter().map(|identity| identity.algorithm()).collect();
+        let names: Vec<&str> = listed.iter().map(|algorithm| algorithm.as_str()).collect();
         let unfit = if names.is_empty() {
             Some("the service has no host key".to_owned())
         } else {
@@ -161,12 +172,14 @@ impl Serve for SshService {
     }
 }
 
-/// The host keys that are shown. A later one of the same algorithm must not be, by its certificate either: OpenSSH asks for
-/// a certificate before the plain key that it knows, and would take the node for an impostor.
-fn first_of_each_algorithm(host_keys: &[Arc<HostIdentity>]) -> Vec<Arc<HostIdentity>> {
-    let mut seen = HashSet::new();
-    let first = host_keys.iter().filter(|identity| seen.insert(identity.algorithm()));
-    first.cloned().collect()
+/// OpenSSH that knows a host's Ed25519 key asks for certificates of all algorithms before that key, and then does not know
+/// the one that it is shown.
+fn hides_ed25519(config: &Config) -> bool {
+    let is_ed25519 = |algorithm| algorithm == Algorithm::Ed25519;
+    let mut certified = config.certificates.iter().map(Certificate::algorithm);
+    config.keys.iter().map(PrivateKey::algorithm).any(is_ed25519)
+        && !config.certificates.is_empty()
+        && !certified.any(is_ed25519)
 }
 
 /// The methods that are offered, or after a first proof those of what is missing.
