@@ -1,38 +1,35 @@
 //! What russh asks of us on one connection: logins, channels, bytes. Runs inside russh's loop, so it never waits for
 //! a file or for the peer.
 //!
-//! When the connection ends is left to `connection`; what a login takes, to `proving`; the words of SFTP, to `sftp`;
-//! what runs on an exec request, to `program`; what a channel sends, to `outlet`.
+//! When the connection ends is left to `connection`; what a login takes, to `proving`; what runs on a channel, to
+//! `channel`; what a channel sends, to `outlet`.
 
 use std::collections::HashMap;
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::FutureExt;
 use russh::keys::Certificate;
-use russh::server::{Auth, ChannelOpenHandle, Handle, Msg, PublicKeyOffer, Response, Session, VerifiedPublicKey};
-use russh::{Channel, ChannelId, ChannelOpenFailure, ChannelWriteHalf, Disconnect, Pty, Sig};
+use russh::server::{Auth, ChannelOpenHandle, Msg, PublicKeyOffer, Response, Session, VerifiedPublicKey};
+use russh::{Channel, ChannelId, ChannelOpenFailure, Disconnect, Pty, Sig};
 use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
+use tokio::time::Instant;
 use zeroize::Zeroizing;
 
+use super::channel::{Open, Subsystem};
 use super::connection::Order;
-use super::intake::Intake;
 use super::limits::{ANSWERS_MAX, CHANNELS_MAX};
 use super::line::Line;
 use super::login::Login;
-use super::outlet::ChannelOutlet;
-use super::program::{self, ProgramChannel};
+use super::outlet::{ChannelOutlet, Writer};
+use super::program;
 use super::refusals::Refusals;
 use super::{Ready, SshService, window_min};
 use crate::listener::Accepted;
 use crate::protocols::scp::command::OFFERED;
 use crate::protocols::scp::{self, Refused};
 use crate::protocols::sftp::flow::Flow;
-use crate::protocols::sftp::inbox::Inbox;
-use crate::protocols::sftp::{self, Ended};
 
 /// The protocol's name in logins, and in sessions and events as long as nothing else was asked for.
 pub(super) const PROTOCOL: &str = "sftp";
@@ -49,45 +46,17 @@ pub(super) struct Connection {
     pub(super) session: Option<Arc<crate::session::Session>>,
     /// Why a proven user gets no session: said on the way out.
     pub(super) too_many: Option<String>,
-    channels: HashMap<ChannelId, Subsystem>,
+    channels: HashMap<ChannelId, Open>,
+    /// When the peer was told that it is signed in.
+    signed_in: Option<Instant>,
+    /// The shortest time that it took to answer; a balancer's or a jump host's part of the line is in it.
+    round_trip: Duration,
     refusals: Refusals,
     window_min: u32,
     /// Channels that have ended by our own word.
     ended: usize,
     /// They are many, and the channel that was opened last is the only one that may run a program.
     is_last: Arc<AtomicBool>,
-}
-
-/// What a channel is used for.
-enum Subsystem {
-    /// Nothing yet.
-    None {
-        writer: Arc<ChannelWriteHalf<Msg>>,
-        packet_bytes: usize,
-    },
-    /// SFTP.
-    Sftp { inbox: Arc<Inbox>, worker: Worker },
-    /// A program.
-    Program { intake: Arc<Intake>, worker: Worker },
-}
-
-impl Subsystem {
-    /// Whether it has closed its channel. russh tells only of channels that the peer closes first.
-    fn has_ended(&self) -> bool {
-        match self {
-            Self::None { .. } => false,
-            Self::Sftp { worker, .. } | Self::Program { worker, .. } => worker.0.is_finished(),
-        }
-    }
-}
-
-/// Ends its task when dropped.
-struct Worker(JoinHandle<()>);
-
-impl Drop for Worker {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
 }
 
 impl Connection {
@@ -110,11 +79,29 @@ impl Connection {
             session: None,
             too_many: None,
             channels: HashMap::new(),
+            signed_in: None,
+            round_trip: Duration::MAX,
             refusals: Refusals::default(),
             window_min: 0,
             ended: 0,
             is_last: Arc::default(),
         }
+    }
+
+    /// The peer has answered what it was told at `told`.
+    fn answered(&mut self, told: Instant) {
+        self.round_trip = self.round_trip.min(told.elapsed());
+    }
+
+    /// What runs on a channel.
+    fn subsystem(&self, channel: ChannelId) -> Option<&Subsystem> {
+        self.channels.get(&channel)?.subsystem.as_ref()
+    }
+
+    /// The writer of a channel on which nothing runs yet: one channel serves one thing (RFC 4254, 6.5).
+    fn unused(&self, channel: ChannelId) -> Option<Arc<Writer>> {
+        let open = self.channels.get(&channel).filter(|open| open.subsystem.is_none())?;
+        Some(open.writer.clone())
     }
 
     /// Refuses what would run a program: says why on the peer's terminal, and ends as a program that failed.
@@ -125,8 +112,7 @@ impl Connection {
         refused: &Refused,
         russh: &mut Session,
     ) -> Result<(), russh::Error> {
-        // Something runs there already: one channel serves one thing (RFC 4254, 6.5).
-        if !matches!(self.channels.get(&channel), Some(Subsystem::None { .. })) {
+        if self.unused(channel).is_none() {
             return russh.channel_failure(channel);
         }
         self.channels.remove(&channel);
@@ -138,90 +124,26 @@ impl Connection {
         russh.close(channel)
     }
 
-    /// Runs a program on a channel that nothing runs on yet.
-    fn run_program(
+    /// Runs a program, or else SFTP, on a channel that nothing runs on yet.
+    fn run(
         &mut self,
         channel: ChannelId,
-        program: scp::Program,
+        program: Option<scp::Program>,
         russh: &mut Session,
     ) -> Result<(), russh::Error> {
-        let started = match self.channels.get(&channel) {
-            Some(Subsystem::None { writer, .. }) => self.start_program(writer, program, russh),
-            _ => None,
+        let (Some(writer), Some(session)) = (self.unused(channel), self.session.clone()) else {
+            return russh.channel_failure(channel);
         };
-        match started {
-            Some(subsystem) => {
-                self.channels.insert(channel, subsystem);
-                russh.channel_success(channel)
-            }
-            None => russh.channel_failure(channel),
-        }
-    }
-
-    fn outlet(&self, writer: &Arc<ChannelWriteHalf<Msg>>, handle: &Handle) -> ChannelOutlet {
-        ChannelOutlet::new(handle.clone(), writer.clone(), self.line.clone(), self.orders.clone())
-    }
-
-    fn start_program(
-        &self,
-        writer: &Arc<ChannelWriteHalf<Msg>>,
-        program: scp::Program,
-        russh: &Session,
-    ) -> Option<Subsystem> {
-        let context = scp::Context {
-            vfs: self.service.node.vfs.for_client(),
-            session: self.session.clone()?,
-        };
-        context.session.speaks(program.protocol());
-        let intake = Intake::new(self.flow.clone());
-        let running = ProgramChannel {
-            outlet: self.outlet(writer, &russh.handle()),
-            intake: intake.clone(),
-            flow: self.flow.clone(),
-            is_last: self.is_last.clone(),
-        };
-        let worker = tokio::spawn(program::run(program, context, running));
-        Some(Subsystem::Program {
-            intake,
-            worker: Worker(worker),
-        })
-    }
-
-    fn start_sftp(
-        &self,
-        writer: &Arc<ChannelWriteHalf<Msg>>,
-        packet_bytes: usize,
-        russh: &Session,
-    ) -> Option<Subsystem> {
-        let (handle, channel) = (russh.handle(), writer.id());
-        let session = self.session.clone()?;
-        session.speaks(PROTOCOL);
-        let inbox = Inbox::new(self.flow.clone());
-        let outlet = self.outlet(writer, &handle);
-        let serving = sftp::serve(sftp::Channel {
-            vfs: self.service.node.vfs.for_client(),
-            session: session.clone(),
-            clock: self.service.node.clock.clone(),
-            inbox: inbox.clone(),
-            flow: self.flow.clone(),
-            outlet,
-            packet_bytes,
-            link_first: sftp::sends_link_first(russh.remote_sshid()),
+        self.answered(writer.opened);
+        writer.backlog.bound(russh.remote_sshid(), self.round_trip);
+        let outlet = ChannelOutlet::new(russh.handle(), writer.clone(), self.line.clone(), self.orders.clone());
+        let (node, flow) = (&self.service.node, self.flow.clone());
+        let subsystem = Some(match program {
+            Some(program) => Subsystem::program(node, session, flow, outlet, (program, self.is_last.clone())),
+            None => Subsystem::sftp(node, session, flow, outlet, russh.remote_sshid()),
         });
-        let left = inbox.clone();
-        let worker = tokio::spawn(async move {
-            let ended = AssertUnwindSafe(serving).catch_unwind().await.unwrap_or_else(|_| {
-                tracing::error!(session = %session.id, "an SFTP channel panicked; only it has ended");
-                Ended::Broken("the server failed".to_owned())
-            });
-            // Or what nobody takes would count as under way for as long as the connection lasts.
-            left.close(None);
-            program::end_sftp(&handle, channel, ended).await;
-        });
-        Some(Subsystem::Sftp {
-            inbox,
-            worker: Worker(worker),
-        })
+        self.channels.insert(channel, Open { writer, subsystem });
+        russh.channel_success(channel)
     }
 }
 
@@ -265,6 +187,7 @@ impl russh::server::Handler for Connection {
     }
 
     async fn auth_succeeded(&mut self, russh: &mut Session) -> Result<(), Self::Error> {
+        self.signed_in = Some(Instant::now());
         match &self.too_many {
             Some(text) => russh.disconnect(Disconnect::TooManyConnections, text, ""),
             None => Ok(()),
@@ -287,8 +210,11 @@ impl russh::server::Handler for Connection {
         russh: &mut Session,
     ) -> Result<(), Self::Error> {
         self.window_min = window_min(russh.remote_sshid());
+        if let Some(told) = self.signed_in {
+            self.answered(told);
+        }
         let before = self.channels.len();
-        self.channels.retain(|_, subsystem| !subsystem.has_ended());
+        self.channels.retain(|_, open| !open.has_ended());
         self.ended += before - self.channels.len();
         let is_worn = self.ended >= self.service.channels_ended_max;
         if self.session.is_none() || self.channels.len() >= CHANNELS_MAX || is_worn {
@@ -299,13 +225,10 @@ impl russh::server::Handler for Connection {
             }
             return Ok(());
         }
-        let is_sftp = |other: &Subsystem| matches!(other, Subsystem::Sftp { .. });
+        let is_sftp = |other: &Open| matches!(other.subsystem, Some(Subsystem::Sftp { .. }));
         let is_last = self.ended >= self.service.channels_ended_many && self.channels.values().all(is_sftp);
         self.is_last.store(is_last, Ordering::Relaxed);
-        let packet_bytes = channel.writable_packet_size().await.clamp(1, 64 * 1024);
-        let (_, writer) = channel.split();
-        let (id, writer) = (writer.id(), Arc::new(writer));
-        self.channels.insert(id, Subsystem::None { writer, packet_bytes });
+        self.channels.insert(channel.id(), Open::new(channel).await);
         reply.accept().await;
         Ok(())
     }
@@ -358,10 +281,10 @@ impl russh::server::Handler for Connection {
     }
 
     async fn channel_eof(&mut self, channel: ChannelId, _russh: &mut Session) -> Result<(), Self::Error> {
-        match self.channels.get(&channel) {
+        match self.subsystem(channel) {
             Some(Subsystem::Sftp { inbox, .. }) => inbox.end(),
             Some(Subsystem::Program { intake, .. }) => intake.end(),
-            Some(Subsystem::None { .. }) | None => {}
+            None => {}
         }
         Ok(())
     }
@@ -372,10 +295,10 @@ impl russh::server::Handler for Connection {
     }
 
     async fn data(&mut self, channel: ChannelId, received: &[u8], _russh: &mut Session) -> Result<(), Self::Error> {
-        match self.channels.get(&channel) {
+        match self.subsystem(channel) {
             Some(Subsystem::Sftp { inbox, .. }) => inbox.put(received),
             Some(Subsystem::Program { intake, .. }) => intake.put(received),
-            Some(Subsystem::None { .. }) | None => return Ok(()),
+            None => return Ok(()),
         }
         self.line.touch();
         Ok(())
@@ -384,10 +307,13 @@ impl russh::server::Handler for Connection {
     /// The peer has taken some of what is on its way to it, and may have nothing to ask for meanwhile.
     async fn window_adjusted(
         &mut self,
-        _channel: ChannelId,
-        _new_size: u32,
+        channel: ChannelId,
+        window: u32,
         _russh: &mut Session,
     ) -> Result<(), Self::Error> {
+        if let Some(open) = self.channels.get(&channel) {
+            open.writer.backlog.adjusted(window);
+        }
         self.line.touch();
         Ok(())
     }
@@ -402,22 +328,15 @@ impl russh::server::Handler for Connection {
         name: &str,
         russh: &mut Session,
     ) -> Result<(), Self::Error> {
-        let started = match (name, self.channels.get(&channel)) {
-            ("sftp", Some(Subsystem::None { writer, packet_bytes })) => self.start_sftp(writer, *packet_bytes, russh),
-            _ => None,
-        };
-        match started {
-            Some(subsystem) => {
-                self.channels.insert(channel, subsystem);
-                russh.channel_success(channel)
-            }
-            None => russh.channel_failure(channel),
+        match name {
+            "sftp" => self.run(channel, None, russh),
+            _ => russh.channel_failure(channel),
         }
     }
 
     async fn shell_request(&mut self, channel: ChannelId, russh: &mut Session) -> Result<(), Self::Error> {
         if scp::is_winscp(russh.remote_sshid()) {
-            return self.run_program(channel, scp::Program::WinScp, russh);
+            return self.run(channel, Some(scp::Program::WinScp), russh);
         }
         let refused = Refused {
             status: 1,
@@ -433,7 +352,7 @@ impl russh::server::Handler for Connection {
         russh: &mut Session,
     ) -> Result<(), Self::Error> {
         match scp::command::parse(command) {
-            Ok(program) => self.run_program(channel, program, russh),
+            Ok(program) => self.run(channel, Some(program), russh),
             Err(refused) => self.refuse_program(channel, &refused, russh),
         }
     }

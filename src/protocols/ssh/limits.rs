@@ -26,6 +26,13 @@ pub const MESSAGES_MAX: usize = 16;
 pub const UNSENT_BYTES_MAX: u64 = 1024 * 1024;
 /// The longest wait for the socket before a further reply is handed over all the same (its queue is bounded too).
 pub const UNSENT_WAIT: Duration = Duration::from_secs(1);
+/// Bytes that OpenSSH's client may have been sent and not passed on, beyond those on the line, before a reply waits: it
+/// tells of every 128 KiB, and must not run dry meanwhile.
+pub const BACKLOG_BYTES_MIN: u64 = 384 * 1024;
+/// The rate by which those on the line are reckoned. From a round trip of 1.6 ms on they fill that client's window.
+pub const BACKLOG_BYTES_PER_SECOND: u64 = 1024 * 1024 * 1024;
+/// How long a reply waits for that at most, once in a channel.
+pub const BACKLOG_WAIT: Duration = Duration::from_millis(100);
 /// The pause in which more of a fast upload comes together. The timer makes up to twice as much of it; the 2 MiB of
 /// OpenSSH's window keep a client busy for longer.
 pub const BATCH_PAUSE: Duration = Duration::from_millis(1);

@@ -3,7 +3,9 @@
 //! Accepting connections is left to `listener`, proofs to `auth`, SFTP itself to `sftp`, programs to `scp`.
 
 pub mod algorithms;
+mod backlog;
 mod batches;
+mod channel;
 mod connection;
 mod handler;
 mod intake;

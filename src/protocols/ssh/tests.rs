@@ -412,12 +412,14 @@ async fn run(client: &russh::client::Handle<Trusting>, command: &str) -> Option<
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_file_comes_whole_through_a_window_of_any_size() {
     let content: Vec<u8> = (0..3_000_003_u32).map(|at| (at % 251) as u8).collect();
-    // Less than a packet, a few packets, and more than goes out in one batch.
-    for window_size in [10_000, 100_000, 1_000_000] {
+    // Less than a packet, a few packets, and more than goes out in one batch; and so much that this client, which is
+    // taken for OpenSSH, tells of nothing while its backlog is small.
+    for window_size in [10_000, 100_000, 1_000_000, 2_000_000] {
         let world = World::new();
         std::fs::write(world.path().join("files/f"), &content).unwrap();
         let config = russh::client::Config {
             window_size,
+            client_id: SshId::Standard("SSH-2.0-OpenSSH_9.2".into()),
             ..Default::default()
         };
         let client = connected_with(&world, config).await;
