@@ -36,11 +36,9 @@ async fn ask(login: &Login, key: Arc<PrivateKey>) -> (Handle<Trusting>, Channel<
     stream.set_nodelay(true).unwrap();
     stream.set_nonblocking(true).unwrap();
     let stream = tokio::net::TcpStream::from_std(stream).unwrap();
-    let config = Config {
-        window_size: 10_000,
-        channel_buffer_size: 1,
-        ..Config::default()
-    };
+    let mut config = Config::default();
+    config.window_size = 10_000;
+    config.channel_buffer_size = 1;
     let mut client = connect_stream(Arc::new(config), stream, Trusting).await.unwrap();
     let key = PrivateKeyWithHashAlg::new(key, None);
     let answer = client.authenticate_publickey(&login.account.name, key).await;

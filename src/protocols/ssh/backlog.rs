@@ -35,12 +35,19 @@ impl Backlog {
         self.lock().bytes_max = is_openssh.then(|| BACKLOG_BYTES_MIN.saturating_add(under_way));
     }
 
+    /// The window alone decides from now on.
+    pub(super) fn lift(&self) {
+        if self.lock().bytes_max.take().is_some() {
+            self.shrunk.notify_one();
+        }
+    }
+
     /// Waits until it is small, then counts `bytes` more. A peer that keeps it waiting is never waited for again.
     pub(super) async fn add(&self, bytes: usize) {
         while self.is_large() {
             let shrunk = tokio::time::timeout(BACKLOG_WAIT, self.shrunk.notified()).await;
             if shrunk.is_err() {
-                self.lock().bytes_max = None;
+                self.lift();
             }
         }
         self.lock().bytes += bytes as u64;

@@ -19,7 +19,7 @@ use zeroize::Zeroizing;
 
 use super::channel::{Open, Subsystem};
 use super::connection::Order;
-use super::limits::{ANSWERS_MAX, CHANNELS_MAX};
+use super::limits::{ANSWERS_MAX, CHANNELS_MAX, UPLOAD_PACKET_BYTES_MIN};
 use super::line::Line;
 use super::login::Login;
 use super::outlet::{ChannelOutlet, Writer};
@@ -299,6 +299,10 @@ impl russh::server::Handler for Connection {
             Some(Subsystem::Sftp { inbox, .. }) => inbox.put(received),
             Some(Subsystem::Program { intake, .. }) => intake.put(received),
             None => return Ok(()),
+        }
+        // What the peer tells of its window stands in line behind an upload: the round trip says nothing any more.
+        if received.len() >= UPLOAD_PACKET_BYTES_MIN {
+            self.channels.values().for_each(|open| open.writer.backlog.lift());
         }
         self.line.touch();
         Ok(())

@@ -33,6 +33,8 @@ pub const BACKLOG_BYTES_MIN: u64 = 384 * 1024;
 pub const BACKLOG_BYTES_PER_SECOND: u64 = 1024 * 1024 * 1024;
 /// How long a reply waits for that at most, once in a channel.
 pub const BACKLOG_WAIT: Duration = Duration::from_millis(100);
+/// Bytes of a packet that only an upload fills; from then on no reply waits so.
+pub const UPLOAD_PACKET_BYTES_MIN: usize = 16 * 1024;
 /// The pause in which more of a fast upload comes together. The timer makes up to twice as much of it; the 2 MiB of
 /// OpenSSH's window keep a client busy for longer.
 pub const BATCH_PAUSE: Duration = Duration::from_millis(1);

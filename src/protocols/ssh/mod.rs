@@ -225,8 +225,9 @@ fn config(settings: &Service) -> Config {
         rekey_read_limit: rekey_bytes,
         rekey_time_limit: Duration::from_secs(settings.ssh.rekey_seconds.into()),
     };
-    // Never less than is granted later: russh ends a connection on which more than twice this comes between its own
-    // word that new keys are due and the client's. On a long line all that was granted does.
+    // Never less than is granted later: russh ends a connection on which more than twice this, or twice what is
+    // granted, comes between its own word that new keys are due and the client's.
+    // On a long line all that was granted does.
     config.window_size = WINDOW_FULL;
     config.maximum_packet_size = limits::PACKET_BYTES;
     config.event_buffer_size = limits::MESSAGES_MAX;

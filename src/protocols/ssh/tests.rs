@@ -417,11 +417,9 @@ async fn a_file_comes_whole_through_a_window_of_any_size() {
     for window_size in [10_000, 100_000, 1_000_000, 2_000_000] {
         let world = World::new();
         std::fs::write(world.path().join("files/f"), &content).unwrap();
-        let config = russh::client::Config {
-            window_size,
-            client_id: SshId::Standard("SSH-2.0-OpenSSH_9.2".into()),
-            ..Default::default()
-        };
+        let mut config = russh::client::Config::default();
+        config.window_size = window_size;
+        config.client_id = SshId::Standard("SSH-2.0-OpenSSH_9.2".into());
         let client = connected_with(&world, config).await;
         let mut channel = client.channel_open_session().await.unwrap();
         channel.exec(true, "scp -f f").await.unwrap();
