@@ -61,8 +61,13 @@ pub fn host_certificate_end(line: &str) -> Option<(String, UnixMillis)> {
 
 /// Reads the line of a `-cert.pub` file that certifies the host key `public` (`algorithm base64`). Gives it without the
 /// comment. Refused with the reason: a user's certificate, another key's, a weak or wrong signature, one with critical
-/// options, one that does not hold `now`, where that is asked.
-pub fn parse_host_certificate(line: &str, public: &str, now: Option<UnixMillis>) -> Result<String, String> {
+/// options, one that is not valid yet `now`, or has ended unless it `may_have_ended`.
+pub fn parse_host_certificate(
+    line: &str,
+    public: &str,
+    now: UnixMillis,
+    may_have_ended: bool,
+) -> Result<String, String> {
     if line.len() > KEY_BYTES_MAX {
         return Err(format!("has {} bytes, over the limit of {KEY_BYTES_MAX}", line.len()));
     }
@@ -77,11 +82,11 @@ pub fn parse_host_certificate(line: &str, public: &str, now: Option<UnixMillis>)
     }
     signed_well(&certificate)?;
     let end = moment(certificate.valid_before());
-    if end.zip(now).is_some_and(|(end, now)| end <= now) {
+    if !may_have_ended && end.is_some_and(|end| end <= now) {
         return Err("has ended; sign the host key again".to_owned());
     }
     // It would take the place of the one that clients accept.
-    if now.is_some_and(|now| moment(certificate.valid_after()).is_none_or(|start| now < start)) {
+    if moment(certificate.valid_after()).is_none_or(|start| now < start) {
         return Err("is not valid yet; set it once it is, or sign the host key again with `-V -5m:+52w`".to_owned());
     }
     if !certificate.critical_options().is_empty() {

@@ -41,7 +41,7 @@ pub fn build(name: &Name, fields: &mut Fields, border: &Border<'_>) -> Result<Bu
             return Ok(present.certificate.clone());
         }
         let line = certificate.as_deref();
-        line.map(|line| auth::parse_host_certificate(line, public, border.in_force_at))
+        line.map(|line| auth::parse_host_certificate(line, public, border.now, border.in_force_at.is_none()))
             .transpose()
             .map_err(|reason| Problem::invalid(&certificate_path, reason))
     };
