@@ -44,7 +44,17 @@ fn the_past_is_told_by_every_node_and_can_be_gone_back_to() {
         (&back["spec"]["sessions_max"], &back["spec"]["enabled"]),
         (&json!(1), &json!(false))
     );
-    one.post("/api/v1/rollback", &json!({"revision": 0})).problem(&[410]);
+    let gone = one
+        .post("/api/v1/rollback", &json!({"revision": 0}))
+        .problem(&[410])
+        .text();
+    assert!(gone.contains("the oldest that is kept is"), "{gone}");
+
+    let whole = one.get("/api/v1/export?with_credentials=true").ok().json();
+    let told = one.get("/api/v1/history").ok().json();
+    two.post("/api/v1/apply?wait=enforced", &whole).enforced();
+    let after = one.get("/api/v1/history").ok().json();
+    assert_eq!(after["entries"], told["entries"], "what is so already was changed");
     cluster.no_panics();
 }
 

@@ -52,7 +52,7 @@ fn a_password_keeps_the_rules_grows_old_and_does_not_come_again_and_an_idle_acco
     });
     let path = "/api/v1/settings/cluster?wait=enforced";
     cluster.api(0).put(path, &rules).enforced();
-    let [mut used, mut idle, rare] = [(), (), ()].map(|()| Account::create(&cluster));
+    let [mut used, idle, rare] = [(), (), ()].map(|()| Account::create(&cluster));
     let [login, of_idle, of_rare] = [&used, &idle, &rare].map(|account| Login::new(&cluster, account, 0));
     login.clone().by_password().sftp("pwd").ok();
     let weak = cluster.api(0).put(&used.path(), &json!({"password": "abcdefghijk"}));
@@ -80,7 +80,14 @@ fn a_password_keeps_the_rules_grows_old_and_does_not_come_again_and_an_idle_acco
         of_rare.works(),
         "the account was used 55 days ago, just before the node stopped"
     );
-    idle.change(&cluster, 0, json!({"sessions_max": 5}));
+    let whole = cluster.api(0).get("/api/v1/export").ok().json();
+    cluster.api(0).post("/api/v1/apply?wait=enforced", &whole).enforced();
+    assert!(!of_idle.works(), "a file that changes nothing has let it in again");
+    // As `argosy account enable` asks for several.
+    let now = cluster.api(0).get(&idle.path()).ok().json();
+    let expected = json!({"kind": "account", "name": idle.name, "revision": now["revision"]});
+    let meant = json!({"objects": [now], "expected": [expected]});
+    cluster.api(0).post("/api/v1/apply?wait=enforced", &meant).enforced();
     assert!(of_idle.works(), "changing the account makes it usable again");
 }
 

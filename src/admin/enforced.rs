@@ -28,7 +28,9 @@ pub struct Awaited {
 pub fn concerns_doors(transaction: &Transaction) -> bool {
     let puts = transaction.puts.iter().map(|(_, spec)| spec.kind());
     let deletes = transaction.deletes.iter().map(|key| key.kind);
-    puts.chain(deletes).any(|kind| match kind {
+    // Among them what a file names and leaves as it is.
+    let expected = transaction.expected.iter().map(|(key, _)| key.kind);
+    puts.chain(deletes).chain(expected).any(|kind| match kind {
         Kind::Service | Kind::HostKey | Kind::Authority | Kind::Certificate => true,
         Kind::Account
         | Kind::Administrator

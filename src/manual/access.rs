@@ -94,7 +94,5 @@
 //! few minutes, and when they stop, who was used, so a day counts once. Days only go forward, or a node whose clock is
 //! behind would shut out everybody who uses it. Where the clocks of most nodes were far ahead, or that of one that was
 //! alone, the accounts that were used then stay usable until that day has come. Disable or delete those that nobody
-//! needs.
-//!
-//! With `staleness_max_seconds` a node that has had no confirmed leader for so long refuses logins and operations.
-//! `/health/ready` says so, and a balancer sends clients to the others.
+//! needs. `argosy apply` does not change an account that is as its file says, unless a password stands there in clear
+//! and is set anew. In another cluster, where it makes the account, the days count from then.

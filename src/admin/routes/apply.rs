@@ -5,6 +5,8 @@
 //!  "deletes": [{"kind": "account", "name": "old"}],
 //!  "expected": [{"kind": "account", "name": "old", "revision": 12}, {"kind": "storage", "name": "files", "absent": true}]}
 //! ```
+//!
+//! An object that is so already keeps its revision, unless it is named under `expected` too.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +25,7 @@ use crate::admin::shapes::fields::Fields;
 use crate::admin::shapes::schema;
 use crate::catalog::command::role_needed;
 use crate::catalog::limits::STEPS_MAX;
-use crate::catalog::{Expected, Kind, ObjectKey, Transaction};
+use crate::catalog::{Expected, Kind, ObjectKey, Transaction, View};
 use crate::ids::Name;
 
 /// Its route.
@@ -61,6 +63,7 @@ async fn apply(Options(options): Options<PlanQuery>, write: Write) -> Result<Res
     }
     // They may come from an old export.
     let built = build(&api, &caller, asked.objects, true).await?;
+    let meant = asked.expected.iter().map(|(key, _)| key.clone()).collect();
     let mut transaction = Transaction {
         expected: asked.expected,
         puts: Vec::new(),
@@ -69,9 +72,11 @@ async fn apply(Options(options): Options<PlanQuery>, write: Write) -> Result<Res
         held: Vec::new(),
     };
     let secrets = take(&mut transaction, built);
+    let view = api.cluster.view();
     if options.dry_run {
-        return plan::dry_run(&api, &caller, &api.cluster.view(), transaction);
+        return plan::dry_run(&api, &caller, &view, transaction);
     }
+    leave_unchanged(&mut transaction, &view, &meant);
     let change = Change {
         transaction,
         request: posted.request,
@@ -80,6 +85,27 @@ async fn apply(Options(options): Options<PlanQuery>, write: Write) -> Result<Res
         again: false,
     };
     change::answer(&api, &caller, change).await
+}
+
+/// What is as it is asked for is only expected to stay so. Put anew it would count as changed: a file that is applied
+/// every night would fill the history, and no account in it would ever be idle. What the caller has `meant`, by
+/// expecting something of it, is put in any case, as by PUT.
+fn leave_unchanged(transaction: &mut Transaction, view: &View, meant: &BTreeSet<ObjectKey>) {
+    transaction.puts.retain(|(name, spec)| {
+        let key = ObjectKey {
+            kind: spec.kind(),
+            name: name.clone(),
+        };
+        let Some(same) = view
+            .object(&key)
+            .filter(|present| present.spec == *spec && !meant.contains(&key))
+        else {
+            return true;
+        };
+        let pin = (key, Expected::Revision(same.revision));
+        transaction.expected.push(pin);
+        false
+    });
 }
 
 /// What is asked for; the specs are not read yet.
