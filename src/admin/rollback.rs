@@ -3,7 +3,7 @@
 //! Which objects are touched is left to `history`; the transaction, to `routes::rollback`.
 
 use super::shapes::authority::acceptable;
-use crate::catalog::{Kind, ObjectKey, PasswordState, Spec};
+use crate::catalog::{Kind, ObjectKey, PasswordState, Service, Spec};
 use crate::x509::RevocationList;
 
 /// What a rollback makes of one object.
@@ -42,8 +42,9 @@ impl Target {
 /// What `key` is to be, which was `was` then and is `now`.
 ///
 /// Without `with_credentials` an API token, a host key, a certificate, an authority and a ban stay as they are; an account and an
-/// administrator keep their passwords, keys, expiry and switch; a service keeps its switches. What does not exist any
-/// more comes back without credentials and switched off. A ban that the cluster made by itself is no setting to go back
+/// administrator keep their passwords, keys, expiry and switch; a service keeps its switches and whose certificates it
+/// takes. What does not exist any more comes back switched off and without credentials of its own; such a service names
+/// the authorities that it did. A ban that the cluster made by itself is no setting to go back
 /// to: it stays, or stays away, in any case.
 pub fn target(key: &ObjectKey, was: Option<&Spec>, now: Option<&Spec>, with_credentials: bool) -> Target {
     let whole = |spec: Option<&Spec>| Target {
@@ -110,11 +111,15 @@ fn kept(was: &Spec, now: Option<&Spec>) -> Target {
                 Some(Spec::Service(now)) => Some(now),
                 _ => None,
             };
+            let trusted_others = now.is_some_and(|now| now.kind == service.kind && keep_trust(service, now));
             service.enabled = now.is_some_and(|now| now.enabled);
             for (node, differs) in &mut service.nodes {
                 differs.enabled = now.and_then(|now| now.nodes.get(node)).and_then(|now| now.enabled);
             }
-            vec!["enabled"]
+            match trusted_others {
+                true => vec!["enabled", "authorities", "client_certificates"],
+                false => vec!["enabled"],
+            }
         }
         _ => Vec::new(),
     };
@@ -122,11 +127,20 @@ fn kept(was: &Spec, now: Option<&Spec>) -> Target {
     Target { spec: Some(spec), left }
 }
 
+/// Leaves `service` whose certificates it takes `now`: they are credentials. Whether it took others then.
+fn keep_trust(service: &mut Service, now: &Service) -> bool {
+    let then = service.clone();
+    service.user_authorities.clone_from(&now.user_authorities);
+    service.tls.authorities.clone_from(&now.tls.authorities);
+    service.tls.client_certificates = now.tls.client_certificates;
+    *service != then
+}
+
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::catalog::{Administrator, Authority, Ban, BanTarget, PasswordHash, Role, Settings};
+    use crate::catalog::{Administrator, Authority, Ban, BanTarget, ClientCertificates, PasswordHash, Role, Settings};
     use crate::ids::Name;
     use crate::x509::testing::{self, Issuer};
 
@@ -158,6 +172,28 @@ mod tests {
         let back = target(&key, Some(&was), None, false);
         assert_eq!(back.spec, Some(administrator(false, Role::Viewer, None)));
         assert_eq!(target(&key, None, Some(&now), false).spec, None);
+    }
+
+    #[test]
+    fn a_service_keeps_whose_certificates_it_takes_unless_told() {
+        let service = |port, trusted: &str, asks| {
+            let mut service = Service::sftp(port, Vec::new());
+            service.user_authorities = vec![Name::parse(trusted).unwrap()];
+            service.tls.authorities = service.user_authorities.clone();
+            service.tls.client_certificates = asks;
+            Some(Spec::Service(service))
+        };
+        let (key, was) = (key(Kind::Service), service(22, "stolen", ClientCertificates::Optional));
+        for (trusted, asks) in [
+            ("new", ClientCertificates::Optional),
+            ("stolen", ClientCertificates::Off),
+        ] {
+            let now = service(23, trusted, asks);
+            let plain = target(&key, was.as_ref(), now.as_ref(), false);
+            assert_eq!(plain.spec, service(22, trusted, asks));
+            assert!(plain.left.contains(&"authorities"));
+            assert_eq!(target(&key, was.as_ref(), now.as_ref(), true).spec, was);
+        }
     }
 
     #[test]

@@ -216,7 +216,8 @@ Examples:
   argosy rollback 120 --object account/alice --object group/partners
 
 Revision 120 itself stays made. To take it back as well, name the one before it: 119.
-Passwords, keys, tokens, bans and switches stay as they are unless --with-credentials is given.")]
+Passwords, keys, tokens, bans, switches and the authorities that a service trusts stay as they are unless
+--with-credentials is given.")]
     Rollback(rollback::RollbackArgs),
     /// Print the description of the admin API (OpenAPI), for tools
     Openapi,

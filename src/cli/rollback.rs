@@ -24,7 +24,7 @@ pub struct RollbackArgs {
     /// Only this object, as KIND/NAME; can be repeated
     #[arg(long, value_name = "KIND/NAME", value_parser = object)]
     object: Vec<Value>,
-    /// Take back passwords, keys, tokens, bans and switches as well, which otherwise stay as they are
+    /// Take back passwords, keys, tokens, trust in authorities, bans and switches as well, which otherwise stay as they are
     #[arg(long)]
     with_credentials: bool,
     /// Show what would be changed, and change nothing
