@@ -279,9 +279,22 @@ fn a_folder_shared_by_two_groups_follows_every_change_of_them_while_members_are_
     // Out of the group, out of the folder, without a new login.
     both.change(&shared, 2, json!({"groups": [], "grants": []}));
     check("get /shared/plan", [false, true, false]);
-    shared.api(0).delete("/api/v1/group/tb-readers").problem(&[409]);
-    let circle = json!({"groups": ["tb-readers"]});
-    shared.api(0).put("/api/v1/group/tb-readers", &circle).problem(&[422]);
+    let in_use = shared.api(0).delete("/api/v1/group/tb-readers").problem(&[409]).text();
+    assert!(
+        in_use.contains("is in use by account") && in_use.contains("change that first"),
+        "{in_use}"
+    );
+    let inherits = |group: &str, from: &str| {
+        shared
+            .api(0)
+            .put(&format!("/api/v1/group/{group}"), &json!({"groups": [from]}))
+    };
+    inherits("tb-guests", "tb-readers").ok();
+    let circle = inherits("tb-readers", "tb-guests").problem(&[422]).text();
+    assert!(
+        circle.contains("tb-guests") && circle.contains("break the circle"),
+        "{circle}"
+    );
 }
 
 #[test]

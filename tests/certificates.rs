@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
+use crate::admin_events::journal;
 use crate::rig::account::{key, public};
 use crate::rig::service::keygen;
 use crate::rig::{Account, Cluster, Login, Service, limits, process, shared};
@@ -110,6 +111,10 @@ fn a_certificate_lets_in_whom_it_names_and_only_as_it_says() {
         let file = house.certified(user, &what.replace(' ', "-"), &arguments);
         assert_eq!(house.lets_in(&file, 1), expected, "{what}");
     }
+    let reason =
+        "the certificate is for other principals (somebody-else); add one of them to the account's `principals`";
+    let says_why = |event: &Value| event["reason"].as_str().is_some_and(|said| said.contains(reason));
+    assert!(journal(&shared, 1).iter().any(says_why), "the journal does not say why");
     assert!(!house.lets_in(user, 1), "the certified key alone");
     // The same certificate where its authority is not trusted.
     let file = house.cluster.path("ca-table-plain");
