@@ -50,7 +50,7 @@ fn the_past_is_told_by_every_node_and_can_be_gone_back_to() {
         .text();
     assert!(gone.contains("the oldest that is kept is"), "{gone}");
 
-    let whole = one.get("/api/v1/export?with_credentials=true").ok().json();
+    let whole = one.get("/api/v1/export").ok().json();
     let told = one.get("/api/v1/history").ok().json();
     two.post("/api/v1/apply?wait=enforced", &whole).enforced();
     let after = one.get("/api/v1/history").ok().json();

@@ -6,7 +6,8 @@
 //!  "expected": [{"kind": "account", "name": "old", "revision": 12}, {"kind": "storage", "name": "files", "absent": true}]}
 //! ```
 //!
-//! An object that is so already keeps its revision, unless it is named under `expected` too.
+//! An object that is so already keeps its revision, unless it is named under `expected` too. A private key, and a
+//! password in clear, are sealed or hashed anew: that is a change.
 
 use std::collections::BTreeSet;
 

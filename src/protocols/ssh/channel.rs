@@ -17,10 +17,11 @@ use super::handler::PROTOCOL;
 use super::intake::Intake;
 use super::outlet::{ChannelOutlet, Writer};
 use super::program::{self, ProgramChannel};
+use crate::protocols::node::Node;
+use crate::protocols::scp;
 use crate::protocols::sftp::flow::Flow;
 use crate::protocols::sftp::inbox::Inbox;
 use crate::protocols::sftp::{self, Ended};
-use crate::protocols::{Node, scp};
 use crate::session::Session;
 
 /// A channel that is open.
