@@ -32,6 +32,8 @@
 //!   address the `revocation_source`.
 //! * Of two host keys of one algorithm the later is not shown by its certificate either. Where clients count on that
 //!   certificate, have the first key signed ([`ssh`](super::ssh)).
+//! * `argosy apply` leaves alone what is as its file says. With `inactive_days_max`, idle accounts that a file applied
+//!   every night has kept usable are shut once their days are over ([`access`](super::access)).
 //! * A stop takes 8 s longer where a balancer asks for `/health/ready`. `stop_notice_seconds` changes that; an
 //!   `argosy.toml` that is there already does not name it ([`connections`](super::connections)).
 //!
