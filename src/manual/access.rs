@@ -96,3 +96,6 @@
 //! alone, the accounts that were used then stay usable until that day has come. Disable or delete those that nobody
 //! needs. `argosy apply` does not change an account that is as its file says, unless a password stands there in clear
 //! and is set anew. In another cluster, where it makes the account, the days count from then.
+//!
+//! With `staleness_max_seconds` a node that has had no confirmed leader for so long refuses logins and operations.
+//! `/health/ready` says so, and a balancer sends clients to the others.
