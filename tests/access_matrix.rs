@@ -289,6 +289,7 @@ fn a_folder_shared_by_two_groups_follows_every_change_of_them_while_members_are_
             .api(0)
             .put(&format!("/api/v1/group/{group}"), &json!({"groups": [from]}))
     };
+    inherits("tb-readers", "tb-readers").problem(&[422]);
     inherits("tb-guests", "tb-readers").ok();
     let circle = inherits("tb-readers", "tb-guests").problem(&[422]).text();
     assert!(

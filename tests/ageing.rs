@@ -52,7 +52,7 @@ fn a_password_keeps_the_rules_grows_old_and_does_not_come_again_and_an_idle_acco
     });
     let path = "/api/v1/settings/cluster?wait=enforced";
     cluster.api(0).put(path, &rules).enforced();
-    let [mut used, idle, rare] = [(), (), ()].map(|()| Account::create(&cluster));
+    let [mut used, idle, rare, mut edited] = [(); 4].map(|()| Account::create(&cluster));
     let [login, of_idle, of_rare] = [&used, &idle, &rare].map(|account| Login::new(&cluster, account, 0));
     login.clone().by_password().sftp("pwd").ok();
     let weak = cluster.api(0).put(&used.path(), &json!({"password": "abcdefghijk"}));
@@ -88,7 +88,11 @@ fn a_password_keeps_the_rules_grows_old_and_does_not_come_again_and_an_idle_acco
     let expected = json!({"kind": "account", "name": idle.name, "revision": now["revision"]});
     let meant = json!({"objects": [now], "expected": [expected]});
     cluster.api(0).post("/api/v1/apply?wait=enforced", &meant).enforced();
-    assert!(of_idle.works(), "changing the account makes it usable again");
+    assert!(of_idle.works(), "it was meant, though nothing differs");
+    let of_edited = Login::new(&cluster, &edited, 0);
+    assert!(!of_edited.works(), "nobody used this one either");
+    edited.change(&cluster, 0, json!({"sessions_max": 5}));
+    assert!(of_edited.works(), "changing the account makes it usable again");
 }
 
 /// Answers `/ca.crl` with the list that is there at that time, and else that there is nothing, for as long as the tests
