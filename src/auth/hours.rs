@@ -30,7 +30,7 @@ fn local(zone: &str, now: UnixMillis) -> Result<(u8, u16), String> {
         jiff::tz::TimeZone::get(zone).map_err(|_| format!("the time zone `{zone}` is not known on this node"))?;
     let timestamp =
         jiff::Timestamp::from_millisecond(now.0).map_err(|_| "the clock of this node is out of range".to_owned())?;
-    let local = timestamp.to_zoned(zone);
+    let local = timestamp.to_zoned_datetime(zone);
     let day = local.weekday().to_monday_zero_offset().unsigned_abs();
     let minute = u16::from(local.hour().unsigned_abs()) * MINUTES_OF_HOUR + u16::from(local.minute().unsigned_abs());
     Ok((day, minute))

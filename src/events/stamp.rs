@@ -29,7 +29,7 @@ impl Stamp {
             let Ok(timestamp) = jiff::Timestamp::from_second(second) else {
                 return at.to_rfc3339();
             };
-            let zoned = timestamp.to_zoned(TimeZone::system());
+            let zoned = timestamp.to_zoned_datetime(TimeZone::system());
             *last = Second {
                 at: second,
                 time: zoned.strftime("%Y-%m-%dT%H:%M:%S").to_string(),

@@ -68,8 +68,8 @@ fn mode_text(attributes: &Attributes) -> String {
     text
 }
 
-fn in_utc(at: UnixMillis) -> jiff::Zoned {
-    at.to_timestamp().to_zoned(jiff::tz::TimeZone::UTC)
+fn in_utc(at: UnixMillis) -> jiff::ZonedDateTime {
+    at.to_timestamp().to_zoned_datetime(jiff::tz::TimeZone::UTC)
 }
 
 /// As ls does: the time of day for what is younger than half a year, else the year.

@@ -28,14 +28,19 @@ pub fn parse(text: &str) -> Option<UnixMillis> {
         second,
         0,
     );
-    let at = date.ok()?.to_zoned(TimeZone::UTC).ok()?.timestamp().as_millisecond();
+    let at = date
+        .ok()?
+        .to_zoned_datetime(TimeZone::UTC)
+        .ok()?
+        .timestamp()
+        .as_millisecond();
     let millis: i64 = format!("{fraction:0<3}").get(..3)?.parse().ok()?;
     Some(UnixMillis(at + millis))
 }
 
 /// To the second. What four digits of a year cannot say becomes the nearest that they can.
 pub fn show(at: UnixMillis) -> String {
-    let at = at.max(YEAR_0).to_timestamp().to_zoned(TimeZone::UTC);
+    let at = at.max(YEAR_0).to_timestamp().to_zoned_datetime(TimeZone::UTC);
     at.strftime("%Y%m%d%H%M%S").to_string()
 }
 

@@ -286,7 +286,7 @@ fn dos(time: UnixMillis) -> (u16, u16) {
     let Ok(stamp) = jiff::Timestamp::from_millisecond(time.0) else {
         return if time.0 < 0 { FIRST } else { LAST };
     };
-    let at = stamp.to_zoned(TimeZone::UTC).datetime();
+    let at = stamp.to_zoned_datetime(TimeZone::UTC).datetime();
     match at.year() {
         ..1980 => FIRST,
         2108.. => LAST,
