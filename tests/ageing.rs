@@ -123,6 +123,7 @@ fn publisher(list: Arc<Mutex<String>>) -> SocketAddr {
 }
 
 #[test]
+#[ignore = "full: waits 60 s for the next fetch"]
 fn a_revocation_list_is_fetched_from_where_its_authority_publishes_it() {
     let shared = shared();
     let cluster = shared.cluster();

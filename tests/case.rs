@@ -48,6 +48,7 @@ impl Drop for Mounted {
 }
 
 #[test]
+#[ignore = "full: needs FUSE"]
 fn a_denial_holds_for_every_spelling_that_the_file_system_takes() {
     let shared = shared();
     let behind = shared.path("case-behind");

@@ -163,6 +163,7 @@ impl Drop for Mounted {
 }
 
 #[test]
+#[ignore = "full: needs FUSE"]
 fn sshfs_is_a_file_system_on_every_node() {
     let shared = shared();
     let (account, local, logins) = prepared(&shared, "sshfs");
@@ -227,6 +228,7 @@ fn sshfs_is_a_file_system_on_every_node() {
 }
 
 #[test]
+#[ignore = "full: needs FUSE"]
 fn a_copy_that_sshfs_left_unfinished_is_gone_on_with_through_a_mount_of_another_node() {
     let shared = shared();
     let account = Account::create(&shared);
@@ -291,6 +293,7 @@ fn asyncssh_does_all_that_it_can_on_every_node() {
 }
 
 #[test]
+#[ignore = "full: transfers 1 GiB"]
 fn a_file_of_one_gibibyte_goes_up_and_comes_back_with_default_options() {
     let _among = among_others();
     // Of its own, and removed also when this fails: a disk that it has filled would fail every test after it.

@@ -447,6 +447,7 @@ pub fn filezilla_carries(account: &Account, scheme: &str, server: SocketAddr) {
 }
 
 #[test]
+#[ignore = "full: needs FileZilla and an X server"]
 fn filezilla_resumes_its_tls_session_for_each_transfer_on_every_node() {
     let shared = shared();
     let cluster = &*shared;

@@ -1,6 +1,7 @@
-//! The integration tests: real processes, real clients, over the command line, the admin API and the ports.
+//! System tests: real processes and real clients, driven through the command line, the admin API and the service ports.
 //!
-//! What a room does inside is tested in that room. `tests/run` installs what these tests need.
+//! `tests/run` installs the clients and runs these tests as root. Mark a test that is slow or needs a GUI or FUSE with
+//! `#[ignore = "full: <reason>"]`; only `tests/run --full` runs it.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod access_matrix;

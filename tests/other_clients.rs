@@ -238,6 +238,7 @@ fn psftp_and_pscp_carry_trees_both_ways_on_every_node() {
 }
 
 #[test]
+#[ignore = "full: needs FileZilla"]
 fn filezillas_own_part_for_sftp_signs_in_and_works_on_folders_on_every_node() {
     let shared = shared();
     let (account, local, logins) = prepared(&shared, "filezilla");
@@ -256,6 +257,7 @@ fn filezillas_own_part_for_sftp_signs_in_and_works_on_folders_on_every_node() {
 }
 
 #[test]
+#[ignore = "full: needs FileZilla and an X server"]
 fn filezilla_itself_fetches_and_brings_files_by_sftp() {
     let shared = shared();
     let account = Account::create(&shared);

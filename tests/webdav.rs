@@ -244,6 +244,7 @@ impl Drop for Mounted<'_> {
 }
 
 #[test]
+#[ignore = "full: needs FUSE"]
 fn davfs2_mounts_the_folders_of_an_account() {
     let shared = shared();
     let account = Account::create(&shared);
@@ -311,6 +312,7 @@ fn a_lock_ends_with_its_time_when_the_node_that_gave_it_is_dead() {
 }
 
 #[test]
+#[ignore = "full: needs GVfs and D-Bus"]
 fn gnome_opens_a_place_without_a_desktop_and_carries_files() {
     let shared = shared();
     let account = Account::create(&shared);

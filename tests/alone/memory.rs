@@ -33,6 +33,7 @@ fn two_thousand_reads_whose_answers_nobody_takes_cost_little_memory_and_are_answ
 }
 
 #[test]
+#[ignore = "full: load test with 500 clients"]
 fn five_hundred_stalled_clients_take_bounded_memory_and_leave_no_trace() {
     let cluster = shared().cluster();
     let _alone = alone();

@@ -233,6 +233,7 @@ fn a_node_that_missed_a_revocation_enforces_it_when_it_returns() {
 }
 
 #[test]
+#[ignore = "full: makes 11,000 changes"]
 fn a_node_that_was_down_for_many_changes_starts_from_a_snapshot_with_the_same_state() {
     let _alone = alone();
     let cluster = Cluster::start(3);

@@ -46,6 +46,7 @@ fn rest(stream: &mut TcpStream) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "full: load test with 500 clients"]
 fn five_hundred_slow_clients_of_http_take_bounded_memory_and_hold_up_nobody_else() {
     let cluster = shared().cluster();
     let _alone = alone();

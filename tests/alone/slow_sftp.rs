@@ -75,6 +75,7 @@ async fn ask(login: &Login, key: Arc<PrivateKey>) -> (Handle<Trusting>, Channel<
 }
 
 #[test]
+#[ignore = "full: load test with 500 clients"]
 fn five_hundred_clients_of_sftp_that_take_no_answer_cost_bounded_memory_and_hold_up_nobody_else() {
     let cluster = shared().cluster();
     let _alone = alone();

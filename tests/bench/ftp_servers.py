@@ -27,7 +27,7 @@ ADVICE = {"vsftpd": "apt-get download vsftpd && dpkg -x vsftpd_*.deb FOLDER, the
 def check_programs(names):
     for name in names:
         if name == "argosy":
-            found, advice = ARGOSY, "cargo build --release"
+            found, advice = ARGOSY, "cargo build --profile dist"
         else:
             found, advice = PROGRAMS[name], ADVICE[name]
         if not os.path.exists(found):

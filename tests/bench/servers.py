@@ -11,7 +11,7 @@ import sys
 import time
 
 REPOSITORY = pathlib.Path(__file__).resolve().parents[2]
-ARGOSY = pathlib.Path(os.environ.get("ARGOSY", REPOSITORY / "target/release/argosy"))
+ARGOSY = pathlib.Path(os.environ.get("ARGOSY", REPOSITORY / "target/dist/argosy"))
 OURS, THEIRS = "127.0.7.1", "127.0.7.2"
 ADMIN_PORT, PEER_PORT, OUR_PORT, THEIR_PORT = 7443, 7401, 7422, 7423
 TICKS = os.sysconf("SC_CLK_TCK")
@@ -35,7 +35,7 @@ def until(what, probe, seconds=30):
 
 def check_programs():
     if not ARGOSY.exists():
-        sys.exit("%s is missing: cargo build --release" % ARGOSY)
+        sys.exit("%s is missing: cargo build --profile dist" % ARGOSY)
     if not os.path.exists("/usr/sbin/sshd"):
         sys.exit("sshd is missing: apt-get install --no-install-recommends openssh-server")
 

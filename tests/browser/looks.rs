@@ -27,6 +27,7 @@ pub fn look_at(browser: &mut Browser, name: &str) {
 }
 
 #[test]
+#[ignore = "full: runs axe on every page in three layouts"]
 fn every_page_is_legible_in_light_and_dark_and_on_a_phone() {
     let shared = shared();
     let mut scene = Scene::new(&shared, "https", 0);

@@ -262,6 +262,7 @@ fn same(told: &Told, expected: &Answer) -> Result<(), String> {
 }
 
 #[test]
+#[ignore = "full: builds a third-party FTP server"]
 fn an_independent_ftp_server_keeps_the_table_too_but_for_differences_that_are_explained() {
     let server = Independent::start();
     for over in ["ftp", "ftps"] {

@@ -134,6 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "needs root to mount a tmpfs"]
     fn a_filled_disk_takes_nothing_and_is_seen_by_who_lives_there_until_it_has_room() {
         let mount = std::env::temp_dir().join(format!("argosy-chaos-full-{}", std::process::id()));
         std::fs::create_dir_all(&mount).unwrap();

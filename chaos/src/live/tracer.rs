@@ -221,6 +221,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root and strace"]
     fn strace_says_itself_that_a_call_was_made_to_fail() {
         let folder = std::env::temp_dir().join(format!("argosy-chaos-strace-{}", std::process::id()));
         std::fs::create_dir_all(&folder).unwrap();
@@ -246,6 +247,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs coreutils"]
     fn a_process_that_ended_as_it_was_taken_hold_of_counts_as_held() {
         let mut child = std::process::Command::new("true").spawn().unwrap();
         let until = Instant::now() + TRACED_MAX;

@@ -35,8 +35,8 @@ fn nothing_acknowledged_is_lost_whatever_fails() {
                 total.snapshots += report.snapshots;
             }
             Err(wrong) => panic!(
-                "seed {seed}: {wrong}\nreplay: ARGOSY_SIM_SEED={seed} cargo nextest run --workspace --no-capture -E \
-                 'test(nothing_acknowledged_is_lost_whatever_fails)'"
+                "seed {seed}: {wrong}\nreplay: ARGOSY_SIM_SEED={seed} cargo test --workspace \
+                 nothing_acknowledged_is_lost_whatever_fails -- --nocapture"
             ),
         }
     }

@@ -56,6 +56,7 @@ fn a_damaged_pkcs12_file_is_refused_or_gives_the_same_key() {
 
 /// The commands of the refusal, with the passwords that they would ask for.
 #[test]
+#[ignore = "needs openssl"]
 fn an_old_pkcs12_file_is_refused_with_commands_that_do_make_it_readable() {
     let Err(reason) = pkcs12::open(include_bytes!("fixtures/old.p12"), "secret") else {
         panic!("it was opened");

@@ -282,6 +282,7 @@ impl Drop for Tiny {
 }
 
 #[tokio::test]
+#[ignore = "needs root to mount a tmpfs"]
 async fn a_full_file_system_fails_the_upload_and_the_node_goes_on() {
     let folder = tempfile::tempdir().unwrap();
     let mount = Command::new("mount")

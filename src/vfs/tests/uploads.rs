@@ -284,6 +284,7 @@ async fn a_name_that_appeared_is_not_replaced_without_the_right_to_overwrite() {
 }
 
 #[tokio::test]
+#[ignore = "needs root to change a file's owner"]
 async fn a_replaced_file_keeps_its_mode_and_owner() {
     use std::os::unix::fs::{MetadataExt, PermissionsExt};
     let house = House::new();
@@ -294,16 +295,13 @@ async fn a_replaced_file_keeps_its_mode_and_owner() {
         rustix::process::geteuid().as_raw() + 1000,
         rustix::process::getegid().as_raw() + 1000,
     );
-    // Only root may give files away; anybody else's files keep their owner by themselves.
-    let given = std::os::unix::fs::chown(&file, Some(owner.0), Some(owner.1)).is_ok();
+    std::os::unix::fs::chown(&file, Some(owner.0), Some(owner.1)).unwrap();
     let alice = User::alice(&house);
     alice.upload("/a", b"new").await.unwrap();
     let metadata = std::fs::metadata(&file).unwrap();
     assert_eq!(house.get("a").unwrap(), b"new");
     assert_eq!(metadata.mode() & 0o7777, 0o640);
-    if given {
-        assert_eq!((metadata.uid(), metadata.gid()), owner);
-    }
+    assert_eq!((metadata.uid(), metadata.gid()), owner);
 }
 
 #[tokio::test]

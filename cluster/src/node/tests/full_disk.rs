@@ -77,6 +77,7 @@ async fn until_low(node: &Cluster<Map>, expected: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root to mount a tmpfs"]
 async fn consensus_outlives_a_full_disk_and_changes_are_refused_until_there_is_room() {
     let small = Small::mount();
     let mut machine = machine(&small);
@@ -109,6 +110,7 @@ async fn consensus_outlives_a_full_disk_and_changes_are_refused_until_there_is_r
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root to mount a tmpfs"]
 async fn a_node_that_starts_on_a_full_disk_takes_part() {
     let small = Small::mount();
     let mut machine = machine(&small);
@@ -129,6 +131,7 @@ async fn a_node_that_starts_on_a_full_disk_takes_part() {
 }
 
 #[test]
+#[ignore = "needs root to mount a tmpfs"]
 fn a_store_whose_write_found_no_room_ends_without_waiting_for_it() {
     let small = Small::mount();
     let (store, _) = SledStore::open(small.path(), None, |_| false, Fatal::default()).unwrap();
@@ -149,6 +152,7 @@ fn a_store_whose_write_found_no_room_ends_without_waiting_for_it() {
 }
 
 #[test]
+#[ignore = "needs root to mount a tmpfs"]
 fn another_state_that_finds_no_room_is_given_up_without_waiting_for_it() {
     let small = Small::mount();
     let (store, _) = SledStore::open(small.path(), None, |_| false, Fatal::default()).unwrap();
@@ -165,6 +169,7 @@ fn another_state_that_finds_no_room_is_given_up_without_waiting_for_it() {
 }
 
 #[test]
+#[ignore = "needs root to mount a tmpfs"]
 fn state_that_is_rebuilt_on_a_full_disk_gets_the_room_of_the_copy_that_a_killed_node_left() {
     let small = Small::mount();
     let left = small.path().join("state");
@@ -181,6 +186,7 @@ fn state_that_is_rebuilt_on_a_full_disk_gets_the_room_of_the_copy_that_a_killed_
 }
 
 #[test]
+#[ignore = "needs root to mount a tmpfs"]
 fn who_looks_for_room_for_a_state_takes_none_from_whoever_writes_meanwhile() {
     let small = Small::of(256);
     let (left, spare, other) = (
@@ -210,6 +216,7 @@ fn who_looks_for_room_for_a_state_takes_none_from_whoever_writes_meanwhile() {
 }
 
 #[test]
+#[ignore = "needs root to mount a tmpfs"]
 fn the_reserve_is_given_up_for_the_next_log_file_and_made_again() {
     let small = Small::mount();
     let log = small.path().join("log");

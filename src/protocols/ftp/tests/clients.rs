@@ -43,6 +43,7 @@ fn path(folder: &Path, name: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs curl"]
 async fn curl_moves_files_resumes_and_lists_over_ftps() {
     for kind in KINDS {
         let world = World::new(kind, |_| {});
@@ -69,6 +70,7 @@ async fn curl_moves_files_resumes_and_lists_over_ftps() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs lftp"]
 async fn lftp_mirrors_both_ways_over_ftps() {
     for kind in KINDS {
         let world = World::new(kind, |_| {});
@@ -103,6 +105,7 @@ async fn lftp_mirrors_both_ways_over_ftps() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Python"]
 async fn ftplib_reuses_the_controls_session_also_where_it_must() {
     for (kind, peer) in KINDS
         .into_iter()
