@@ -28,6 +28,7 @@ fn a_leader_whose_followers_are_40_ms_away_keeps_its_quorum() {
 }
 
 #[test]
+#[ignore = "full: simulates an hour"]
 fn in_an_hour_with_40_ms_each_way_the_default_time_outs_cause_no_election() {
     let (done, _) = run(&Scenario::FarHour.plan(1));
     assert_eq!(done.unwrap().terms, 1);

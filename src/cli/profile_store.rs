@@ -278,6 +278,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs coreutils"]
     fn a_token_comes_from_a_command_or_the_environment_as_well() {
         let folder = tempfile::tempdir().unwrap();
         let store = store(folder.path());

@@ -199,6 +199,7 @@ fn text(output: &Output) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs OpenSSH"]
 async fn a_file_comes_back_as_it_went_and_its_folder_shows_it() {
     let world = World::new();
     let content: Vec<u8> = (0..20_000_003_u32)
@@ -214,6 +215,7 @@ async fn a_file_comes_back_as_it_went_and_its_folder_shows_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs OpenSSH"]
 async fn an_unknown_user_and_a_foreign_key_are_refused_alike() {
     let world = World::new();
     let unknown = text(&world.batch("bob", "ls\n").await);
@@ -237,6 +239,7 @@ async fn a_header_from_a_stranger_is_told_of_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs OpenSSH"]
 async fn a_command_and_a_shell_are_refused_with_a_text() {
     let world = World::new();
     for (command, status) in [(&["127.0.0.1", "ls"][..], 127), (&["127.0.0.1"], 1)] {
@@ -269,6 +272,7 @@ fn a_client_that_sends_whole_packets_only_always_has_room_for_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs OpenSSH"]
 async fn a_closed_session_ends_at_once_and_a_second_one_over_the_limit_is_told_why() {
     let world = World::new();
     // The quickest counts: a busy machine may hold up any of them.

@@ -208,6 +208,7 @@ async fn a_data_connection_that_never_comes_is_answered_and_nothing_is_left() {
 
 /// Each takes its time, at one time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "full: waits 20 s for timeouts"]
 async fn a_data_connection_that_stays_away_or_silent_is_waited_for_so_long_and_the_session_goes_on() {
     let stays_away = async {
         let world = World::plain();
@@ -396,6 +397,7 @@ async fn a_listing_on_the_control_connection_is_cut_and_says_so() {
 
 /// Three that each take half a minute, at one time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "full: waits 35 s for timeouts"]
 async fn who_takes_no_reply_or_sends_a_trickle_is_ended_and_a_port_that_nobody_waits_on_is_closed() {
     let takes_nothing = async {
         let world = World::plain();

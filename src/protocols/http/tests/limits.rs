@@ -37,6 +37,7 @@ async fn refuses_tree(world: &World) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "full: creates 100,000 files"]
 async fn a_tree_with_too_many_entries_is_left_alone_and_its_page_says_how_it_is_shown() {
     let world = World::plain();
     std::fs::create_dir(world.file("d")).unwrap();

@@ -76,6 +76,7 @@ fn succeeded(output: &Output) {
 
 /// As OpenSSH's own scp does it at the other side.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs OpenSSH"]
 async fn a_file_that_is_replaced_keeps_its_mode_unless_the_client_sends_its_own() {
     let world = World::new();
     let local = world.path().join("local");
@@ -109,6 +110,7 @@ async fn a_file_that_is_replaced_keeps_its_mode_unless_the_client_sends_its_own(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs OpenSSH"]
 async fn a_folder_that_is_there_keeps_its_mode_unless_the_client_sends_its_own() {
     let world = World::new();
     std::fs::create_dir(world.path().join("d")).unwrap();
@@ -137,6 +139,7 @@ async fn a_folder_that_is_there_keeps_its_mode_unless_the_client_sends_its_own()
 
 /// As systems send it that count letters, not bytes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs OpenSSH"]
 async fn a_name_that_is_too_long_is_refused_and_the_copy_goes_on() {
     let world = World::new();
     let mut child = world.run("scp -r -t .");
@@ -155,6 +158,7 @@ async fn a_name_that_is_too_long_is_refused_and_the_copy_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs OpenSSH"]
 async fn a_session_is_called_by_what_its_client_asked_for_first() {
     let world = World::new();
     let of = |world: &World| world.registry.list().first().map(|session| session.protocol());
@@ -175,6 +179,7 @@ async fn a_session_is_called_by_what_its_client_asked_for_first() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs OpenSSH"]
 async fn a_disk_that_fills_up_in_a_copy_is_told_and_nothing_is_published() {
     for keep in [true, false] {
         let world = World::new();
@@ -207,6 +212,7 @@ async fn a_disk_that_fills_up_in_a_copy_is_told_and_nothing_is_published() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs OpenSSH"]
 async fn a_copy_for_which_there_is_no_room_is_refused_before_its_first_byte() {
     let world = World::new();
     world.change(|view| {
@@ -226,6 +232,7 @@ async fn a_copy_for_which_there_is_no_room_is_refused_before_its_first_byte() {
 
 /// As curl does it by libssh2, and phpseclib: both take the copy for done, whatever the program ends with.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs OpenSSH"]
 async fn a_whole_file_is_published_where_its_client_says_only_that_no_more_comes() {
     let world = World::new();
     for (sent, published) in [(&b"abc"[..], true), (b"ab", false), (b"abc\x01it broke\n", false)] {
@@ -243,6 +250,7 @@ async fn a_whole_file_is_published_where_its_client_says_only_that_no_more_comes
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs OpenSSH"]
 async fn an_account_that_is_disabled_in_a_copy_ends_it_at_once_and_nothing_is_published() {
     let world = World::new();
     let mut child = world.half_a_copy().await;
@@ -262,6 +270,7 @@ async fn an_account_that_is_disabled_in_a_copy_ends_it_at_once_and_nothing_is_pu
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs OpenSSH"]
 async fn a_drain_lets_a_copy_end_and_cuts_one_that_takes_too_long() {
     for (within, ends) in [(60, true), (1, false)] {
         let mut world = World::new();
@@ -283,6 +292,7 @@ async fn a_drain_lets_a_copy_end_and_cuts_one_that_takes_too_long() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs OpenSSH"]
 async fn a_drain_lets_a_slow_client_take_what_is_on_its_way_to_it() {
     let mut world = World::new();
     // With the rest of the record before it and the byte after it 38 pieces; the client's window has room for all.
@@ -305,6 +315,7 @@ async fn a_drain_lets_a_slow_client_take_what_is_on_its_way_to_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs OpenSSH"]
 async fn a_pattern_that_has_many_files_looked_at_again_and_again_is_refused() {
     let world = World::new();
     for number in 0..2_000 {
@@ -320,6 +331,7 @@ async fn a_pattern_that_has_many_files_looked_at_again_and_again_is_refused() {
 
 /// As it is when one of several downloads over a shared connection (`ControlMaster`) is broken off.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs OpenSSH"]
 async fn a_channel_that_ends_with_much_on_its_way_holds_up_no_other_of_its_connection() {
     let world = World::new();
     world.put(&world.on_disk("f"), &vec![b'x'; 50_000_000], 0o644);
