@@ -9,7 +9,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use rustix::time::{ClockId, clock_gettime};
 
 /// A moment: milliseconds since 1970-01-01T00:00:00Z.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct UnixMillis(pub i64);
 
 impl UnixMillis {
@@ -28,11 +28,49 @@ impl UnixMillis {
     }
 
     /// Parses RFC 3339 text with any offset.
-    pub fn from_rfc3339(text: &str) -> Result<Self, String> {
-        let timestamp: jiff::Timestamp = text
-            .parse()
-            .map_err(|error| format!("`{text}` is not a time such as 2027-01-31T12:00:00Z: {error}"))?;
+    pub fn from_rfc3339(text: &str) -> Result<Self, TimestampError> {
+        let timestamp: jiff::Timestamp = text.parse().map_err(|cause| TimestampError {
+            text: text.to_owned(),
+            cause,
+        })?;
         Ok(Self(timestamp.as_millisecond()))
+    }
+}
+
+/// Text that is not an RFC 3339 timestamp.
+#[derive(Debug, Clone, thiserror::Error)]
+#[error("`{text}` is not a time such as 2027-01-31T12:00:00Z: {cause}")]
+pub struct TimestampError {
+    text: String,
+    cause: jiff::Error,
+}
+
+/// RFC 3339 text in JSON and YAML, and a number in binary formats.
+impl serde::Serialize for UnixMillis {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match serializer.is_human_readable() {
+            true => serializer.serialize_str(&self.to_rfc3339()),
+            false => serializer.serialize_i64(self.0),
+        }
+    }
+}
+
+impl<'de> serde::Deserialize<'de> for UnixMillis {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        match deserializer.is_human_readable() {
+            true => Self::from_rfc3339(&String::deserialize(deserializer)?).map_err(serde::de::Error::custom),
+            false => i64::deserialize(deserializer).map(Self),
+        }
+    }
+}
+
+impl schemars::JsonSchema for UnixMillis {
+    fn schema_name() -> std::borrow::Cow<'static, str> {
+        "Timestamp".into()
+    }
+
+    fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
+        schemars::json_schema!({ "type": "string", "format": "date-time" })
     }
 }
 

@@ -12,65 +12,46 @@ pub const NAME_BYTES_MAX: usize = 128;
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Name(Arc<str>);
 
-/// Why a name was refused.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NameError {
-    /// The reason, as a clause that follows the name: `is empty`.
-    pub reason: String,
+/// Why a name is invalid.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages describe the variants")]
+pub enum NameError {
+    #[error("the name is empty")]
+    Empty,
+    #[error("the name has {0} bytes, over the limit of {NAME_BYTES_MAX}")]
+    TooLong(usize),
+    #[error("the name is `.` or `..`, which name folders")]
+    Dots,
+    #[error("the name starts with `-` and would read as a flag")]
+    LeadingDash,
+    #[error("the name starts or ends with a blank")]
+    Whitespace,
+    #[error("the name contains `{0}`, which separates folders")]
+    Separator(char),
+    #[error("the name contains the control character U+{:04X}", u32::from(*.0))]
+    Control(char),
+    #[error("the name contains the invisible or direction-changing character U+{:04X}", u32::from(*.0))]
+    Invisible(char),
 }
-
-impl fmt::Display for NameError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the name {}", self.reason)
-    }
-}
-
-impl std::error::Error for NameError {}
 
 impl Name {
     /// Accepts 1 to [`NAME_BYTES_MAX`] bytes of text without `/`, `\`, control, bidi or invisible characters, not
     /// `.` or `..`, no blank at either end, no leading `-` (it would read as a flag).
     pub fn parse(text: &str) -> Result<Self, NameError> {
-        let refuse = |reason: &str| {
-            Err(NameError {
-                reason: reason.to_owned(),
-            })
-        };
-        if text.is_empty() {
-            return refuse("is empty");
-        }
-        if text.len() > NAME_BYTES_MAX {
-            return Err(NameError {
-                reason: format!("has {} bytes, over the limit of {NAME_BYTES_MAX}", text.len()),
-            });
-        }
-        if text == "." || text == ".." {
-            return refuse("is `.` or `..`, which name folders");
-        }
-        if text.starts_with('-') {
-            return refuse("starts with `-` and would read as a flag");
-        }
-        if text.trim() != text {
-            return refuse("starts or ends with a blank");
+        match text {
+            "" => return Err(NameError::Empty),
+            _ if text.len() > NAME_BYTES_MAX => return Err(NameError::TooLong(text.len())),
+            "." | ".." => return Err(NameError::Dots),
+            _ if text.starts_with('-') => return Err(NameError::LeadingDash),
+            _ if text.trim() != text => return Err(NameError::Whitespace),
+            _ => {}
         }
         for character in text.chars() {
-            if matches!(character, '/' | '\\') {
-                return Err(NameError {
-                    reason: format!("holds `{character}`, which separates folders"),
-                });
-            }
-            if character.is_control() {
-                return Err(NameError {
-                    reason: format!("holds the control character U+{:04X}", u32::from(character)),
-                });
-            }
-            if is_invisible(character) {
-                return Err(NameError {
-                    reason: format!(
-                        "holds the invisible or direction-changing character U+{:04X}",
-                        u32::from(character)
-                    ),
-                });
+            match character {
+                '/' | '\\' => return Err(NameError::Separator(character)),
+                _ if character.is_control() => return Err(NameError::Control(character)),
+                _ if is_invisible(character) => return Err(NameError::Invisible(character)),
+                _ => {}
             }
         }
         Ok(Self(text.into()))
@@ -130,6 +111,16 @@ impl<'de> serde::Deserialize<'de> for Name {
     }
 }
 
+impl schemars::JsonSchema for Name {
+    fn schema_name() -> std::borrow::Cow<'static, str> {
+        "Name".into()
+    }
+
+    fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
+        schemars::json_schema!({ "type": "string", "format": "name", "minLength": 1, "maxLength": NAME_BYTES_MAX })
+    }
+}
+
 /// One session on one node: 128 random bits, 32 hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionId(pub u128);
@@ -146,15 +137,20 @@ impl fmt::Debug for SessionId {
     }
 }
 
+/// Text that is not a [`SessionId`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("a session id has 32 hexadecimal digits")]
+pub struct SessionIdError;
+
 impl std::str::FromStr for SessionId {
-    type Err = String;
-    fn from_str(text: &str) -> Result<Self, String> {
+    type Err = SessionIdError;
+    fn from_str(text: &str) -> Result<Self, SessionIdError> {
         let digits = text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
         digits
             .then(|| u128::from_str_radix(text, 16).ok())
             .flatten()
             .map(Self)
-            .ok_or_else(|| "a session id has 32 hexadecimal digits".to_owned())
+            .ok_or(SessionIdError)
     }
 }
 
@@ -181,7 +177,7 @@ mod tests {
             (&long, "limit"),
         ] {
             let error = Name::parse(text).unwrap_err();
-            assert!(error.reason.contains(word), "{text:?}: {}", error.reason);
+            assert!(error.to_string().contains(word), "{text:?}: {error}");
         }
     }
 

@@ -75,6 +75,8 @@ pub mod path;
 pub mod planted;
 pub mod protocols;
 pub mod reconcile;
+pub mod schema;
 pub mod session;
+pub mod units;
 pub mod vfs;
 pub mod x509;

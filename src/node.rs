@@ -178,7 +178,7 @@ impl Node {
             }
         });
 
-        let notice = Arc::new(notice::Notice::new(config.stop_notice));
+        let notice = Arc::new(notice::Notice::new(config.shutdown_delay));
         let admin = AdminApi::new(AdminParts {
             cluster: Arc::new(cluster.clone()),
             registry: registry.clone(),
@@ -373,7 +373,7 @@ fn health(
             let enforced = enforced.borrow().clone();
             let view = cluster.view();
             let bans = bans::in_force(&view, clocks.of_cluster.now());
-            let (certificates, revocation_lists) = (ends::certificates(&view), ends::revocation_lists(&view));
+            let (certificates, crls) = (ends::certificates(&view), ends::crls(&view));
             let unhealthy = vfs.unhealthy_storages();
             let storages = view
                 .storages
@@ -388,7 +388,7 @@ fn health(
                 sessions: &sessions,
                 bans: &bans,
                 certificates: &certificates,
-                revocation_lists: &revocation_lists,
+                crls: &crls,
                 storages: &storages,
                 connections: &connections,
                 clock_ahead_millis: clocks.off(),

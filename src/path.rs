@@ -20,28 +20,61 @@ pub const COMPONENT_BYTES_MAX: usize = 255;
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct VirtualPath(Bytes);
 
-/// Why bytes are no path.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// Why bytes are not a valid path.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum PathError {
-    /// It holds a NUL byte.
+    /// It contains a NUL byte.
+    #[error("the path holds a NUL byte")]
     Nul,
     /// It is longer than [`PATH_BYTES_MAX`].
+    #[error("the path is longer than {PATH_BYTES_MAX} bytes")]
     TooLong,
     /// A component is longer than [`COMPONENT_BYTES_MAX`].
+    #[error("a part of the path is longer than {COMPONENT_BYTES_MAX} bytes")]
     ComponentTooLong,
 }
 
-impl fmt::Display for PathError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Nul => f.write_str("the path holds a NUL byte"),
-            Self::TooLong => write!(f, "the path is longer than {PATH_BYTES_MAX} bytes"),
-            Self::ComponentTooLong => write!(f, "a part of the path is longer than {COMPONENT_BYTES_MAX} bytes"),
+impl Default for VirtualPath {
+    fn default() -> Self {
+        Self::root()
+    }
+}
+
+/// A string, or a list of bytes if the path is not UTF-8.
+impl serde::Serialize for VirtualPath {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match std::str::from_utf8(&self.0) {
+            Ok(text) => serializer.serialize_str(text),
+            Err(_) => serializer.collect_seq(self.0.iter()),
         }
     }
 }
 
-impl std::error::Error for PathError {}
+impl<'de> serde::Deserialize<'de> for VirtualPath {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        #[derive(serde::Deserialize)]
+        #[serde(untagged)]
+        enum Encoded {
+            Text(String),
+            Bytes(Vec<u8>),
+        }
+        let bytes = match Encoded::deserialize(deserializer)? {
+            Encoded::Text(text) => text.into_bytes(),
+            Encoded::Bytes(bytes) => bytes,
+        };
+        Self::parse(&bytes).map_err(serde::de::Error::custom)
+    }
+}
+
+impl schemars::JsonSchema for VirtualPath {
+    fn schema_name() -> std::borrow::Cow<'static, str> {
+        "VirtualPath".into()
+    }
+
+    fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
+        schemars::json_schema!({ "type": "string", "format": "path", "pattern": "^/" })
+    }
+}
 
 impl VirtualPath {
     /// `/`.

@@ -230,7 +230,7 @@ impl LimitReached {
             Self::Service => "too many sessions of this service on this node; try again later",
             Self::Others => {
                 "too many sessions of this account on this node: the last of this service are kept for others, unless the \
-                 account has a `sessions_max` of its own; try again later"
+                 account has a `max_sessions` of its own; try again later"
             }
         }
     }
@@ -428,7 +428,7 @@ mod tests {
         let held: Vec<_> = (0..18).map(|id| begin(id, "alice", None).unwrap()).collect();
         assert_eq!(begin(18, "alice", None).err(), Some(LimitReached::Others));
         assert!(
-            LimitReached::Others.to_string().contains("sessions_max"),
+            LimitReached::Others.to_string().contains("max_sessions"),
             "it says what helps"
         );
         let _others = [begin(18, "bob", None).unwrap(), begin(19, "alice", Some(20)).unwrap()];

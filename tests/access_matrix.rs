@@ -31,17 +31,14 @@ const OPERATIONS: [(&str, Before); 11] = [
     ("append", Before::File),
     ("rename", Before::File),
     ("delete", Before::File),
-    ("make-folder", Before::Nothing),
-    ("remove-folder", Before::Folder),
+    ("mkdir", Before::Nothing),
+    ("rmdir", Before::Folder),
     ("set-attributes", Before::File),
     ("links", Before::Nothing),
 ];
 
 /// The protocols, each with what it can ask for; nothing named: all.
-const OVER: [(&str, &[&str]); 2] = [
-    ("sftp", &[]),
-    ("scp", &["read", "list", "write", "overwrite", "make-folder"]),
-];
+const OVER: [(&str, &[&str]); 2] = [("sftp", &[]), ("scp", &["read", "list", "write", "overwrite", "mkdir"])];
 
 /// An account that is described here rather than by the rig.
 fn known(cluster: &Cluster, name: &str, spec: &Value) -> Account {
@@ -61,7 +58,7 @@ fn known(cluster: &Cluster, name: &str, spec: &Value) -> Account {
 }
 
 fn tell(cluster: &Cluster, kind: &str, name: &str, spec: &Value) {
-    let path = format!("/api/v1/{kind}/{name}?wait=enforced&timeout=10s");
+    let path = format!("{}/{name}?wait=enforced&timeout=10s", crate::rig::collection(kind));
     cluster.api(0).put(&path, spec).enforced();
 }
 
@@ -82,7 +79,7 @@ fn mounts(objects: &BTreeMap<(String, String), Value>, spec: &Value) -> Vec<(Str
     while !open.is_empty() {
         let now = open.remove(0);
         for mount in list(&now["mounts"]) {
-            add(&mount, mount["at"].as_str().unwrap());
+            add(&mount, mount["path"].as_str().unwrap());
         }
         for group in list(&now["groups"]) {
             open.push(objects[&("group".to_owned(), group.as_str().unwrap().to_owned())].clone());
@@ -217,7 +214,7 @@ fn keeps_the_matrix(
 #[test]
 fn a_folder_shared_by_two_groups_follows_every_change_of_them_while_members_are_signed_in() {
     let shared = shared();
-    let mount = |grants: Value| json!({"mounts": [{"at": "/shared", "storage": "files", "folder": "/textbook", "grants": grants}]});
+    let mount = |grants: Value| json!({"mounts": [{"path": "/shared", "storage": "files", "folder": "/textbook", "grants": grants}]});
     tell(
         &shared,
         "group",
@@ -279,7 +276,7 @@ fn a_folder_shared_by_two_groups_follows_every_change_of_them_while_members_are_
     // Out of the group, out of the folder, without a new login.
     both.change(&shared, 2, json!({"groups": [], "grants": []}));
     check("get /shared/plan", [false, true, false]);
-    let in_use = shared.api(0).delete("/api/v1/group/tb-readers").problem(&[409]).text();
+    let in_use = shared.api(0).delete("/api/v1/groups/tb-readers").problem(&[409]).text();
     assert!(
         in_use.contains("is in use by account") && in_use.contains("change that first"),
         "{in_use}"
@@ -287,7 +284,7 @@ fn a_folder_shared_by_two_groups_follows_every_change_of_them_while_members_are_
     let inherits = |group: &str, from: &str| {
         shared
             .api(0)
-            .put(&format!("/api/v1/group/{group}"), &json!({"groups": [from]}))
+            .put(&format!("/api/v1/groups/{group}"), &json!({"groups": [from]}))
     };
     inherits("tb-readers", "tb-readers").problem(&[422]);
     inherits("tb-guests", "tb-readers").ok();
@@ -302,7 +299,7 @@ fn a_folder_shared_by_two_groups_follows_every_change_of_them_while_members_are_
 fn an_upload_under_way_is_not_published_once_its_group_may_not_write() {
     let shared = shared();
     let group =
-        |grants: Value| json!({"mounts": [{"at": "/box", "storage": "files", "folder": "/taken", "grants": grants}]});
+        |grants: Value| json!({"mounts": [{"path": "/box", "storage": "files", "folder": "/taken", "grants": grants}]});
     tell(&shared, "group", "taken", &group(json!([{"allow": ["all"]}])));
     let member = known(&shared, "taken-member", &json!({"groups": ["taken"]}));
     let mut client = Login::new(&shared, &member, 0).talk("slow_put.py", json!({"path": "/box/file"}));

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::rig::{Account, Api, Cluster, among_others};
+use crate::rig::{Account, Api, Cluster, among_others, collection};
 
 const KINDS: [&str; 7] = [
     "account",
@@ -23,7 +23,7 @@ fn catalog(api: &Api) -> Value {
         .map(|kind| {
             (
                 (*kind).to_owned(),
-                api.get(&format!("/api/v1/{kind}")).ok().json()["objects"].clone(),
+                api.get(&collection(kind)).ok().json()["objects"].clone(),
             )
         })
         .collect()
@@ -32,9 +32,9 @@ fn catalog(api: &Api) -> Value {
 /// An administrator with a role, and a token of its own.
 fn with_role(cluster: &Cluster, role: &str) -> Api {
     let api = cluster.api(0);
-    api.put(&format!("/api/v1/administrator/{role}-1"), &json!({"role": role}))
+    api.put(&format!("/api/v1/administrators/{role}-1"), &json!({"role": role}))
         .ok();
-    let token = format!("/api/v1/api-token/{role}-1");
+    let token = format!("/api/v1/api-tokens/{role}-1");
     let made = api
         .put(&token, &json!({"administrator": format!("{role}-1")}))
         .ok()
@@ -108,7 +108,7 @@ fn check(owner: &Api, asking: &Api, rows: Vec<Row>) {
 }
 
 fn path_of(name: &str) -> String {
-    let mut path = "/api/v1/account/".to_owned();
+    let mut path = "/api/v1/accounts/".to_owned();
     for byte in name.bytes() {
         path += &format!("%{byte:02X}");
     }
@@ -121,7 +121,7 @@ fn what_cannot_be_read_is_refused_and_changes_nothing() {
     let cluster = Cluster::start(1);
     Account::create(&cluster);
     let api = cluster.api(0);
-    let account = "/api/v1/account/new";
+    let account = "/api/v1/accounts/new";
     let large = format!("{{\"spec\":{{\"pad\":\"{}\"}}}}", "x".repeat(12 << 20));
     let deep = "[".repeat(100_000);
     check(
@@ -150,11 +150,11 @@ fn what_cannot_be_read_is_refused_and_changes_nothing() {
             ),
             row("a body over the limit", "PUT", account, large, &[413]),
             row("an unknown kind", "PUT", "/api/v1/nothing/x", r#"{"spec":{}}"#, &[404]),
-            row("no such object", "GET", "/api/v1/account/nobody", "", &[404]),
+            row("no such object", "GET", "/api/v1/accounts/nobody", "", &[404]),
             row(
                 "no such object to delete",
                 "DELETE",
-                "/api/v1/account/nobody",
+                "/api/v1/accounts/nobody",
                 "",
                 &[404],
             ),
@@ -162,14 +162,14 @@ fn what_cannot_be_read_is_refused_and_changes_nothing() {
             row(
                 "an unknown option",
                 "PUT",
-                "/api/v1/account/new?wiat=enforced",
+                "/api/v1/accounts/new?wiat=enforced",
                 r#"{"spec":{}}"#,
                 &[400],
             ),
             row(
                 "an option with a wrong value",
                 "PUT",
-                "/api/v1/account/new?wait=yes",
+                "/api/v1/accounts/new?wait=yes",
                 r#"{"spec":{}}"#,
                 &[400, 422],
             ),
@@ -185,7 +185,7 @@ fn what_cannot_be_read_is_refused_and_changes_nothing() {
             row(
                 "a close of what is no session",
                 "POST",
-                "/api/v1/session/..%2f/close",
+                "/api/v1/sessions/..%2f/close",
                 "",
                 &[400, 404],
             ),
@@ -241,7 +241,7 @@ fn a_value_that_cannot_be_right_is_refused() {
         row(
             what,
             "PUT",
-            "/api/v1/account/new",
+            "/api/v1/accounts/new",
             json!({"spec": spec}).to_string(),
             &[400, 422],
         )
@@ -250,7 +250,7 @@ fn a_value_that_cannot_be_right_is_refused() {
         row(
             what,
             "PUT",
-            "/api/v1/service/new",
+            "/api/v1/services/new",
             json!({"spec": spec}).to_string(),
             &[400, 422],
         )
@@ -273,8 +273,11 @@ fn a_value_that_cannot_be_right_is_refused() {
                 "a comment with a new line",
                 json!({"keys": [{"key": "ssh-ed25519 AAAA", "comment": "a\nb"}]}),
             ),
-            put("a network that is none", json!({"sources": ["10.0.0.0/33"]})),
-            put("a network with bits behind", json!({"sources": ["10.0.0.1/8"]})),
+            put("a network that is none", json!({"allowed_networks": ["10.0.0.0/33"]})),
+            put(
+                "a network with bits behind",
+                json!({"allowed_networks": ["10.0.0.1/8"]}),
+            ),
             put("an empty password", json!({"password": ""})),
             put(
                 "a home on no storage",
@@ -283,7 +286,7 @@ fn a_value_that_cannot_be_right_is_refused() {
             put("a home with a NUL", files("/a\u{0}b")),
             put(
                 "a mount at the root",
-                json!({"mounts": [{"at": "/", "storage": "files", "folder": "/"}]}),
+                json!({"mounts": [{"path": "/", "storage": "files", "folder": "/"}]}),
             ),
             put(
                 "an unknown operation",
@@ -291,15 +294,15 @@ fn a_value_that_cannot_be_right_is_refused() {
             ),
             put(
                 "a grant outside its mount",
-                json!({"mounts": [{"at": "/m", "storage": "files", "folder": "/", "grants": [{"path": "/n", "allow": ["read"]}]}]}),
+                json!({"mounts": [{"path": "/m", "storage": "files", "folder": "/", "grants": [{"path": "/n", "allow": ["read"]}]}]}),
             ),
             put("a pattern that is none", json!({"grants": [{"regex": "("}]})),
             put(
                 "one that explodes",
                 json!({"grants": [{"regex": "((a{999}){999}){999}"}]}),
             ),
-            put("no session at all", json!({"sessions_max": 0})),
-            put("minus one session", json!({"sessions_max": -1})),
+            put("no session at all", json!({"max_sessions": 0})),
+            put("minus one session", json!({"max_sessions": -1})),
             service("port 0", json!({"kind": "sftp", "port": 0})),
             service("port 65536", json!({"kind": "sftp", "port": 65_536})),
             service("an unknown protocol", json!({"kind": "telnet", "port": 2323})),
@@ -310,39 +313,39 @@ fn a_value_that_cannot_be_right_is_refused() {
             row(
                 "a relative root",
                 "PUT",
-                "/api/v1/storage/new",
+                "/api/v1/storages/new",
                 r#"{"spec":{"root":"srv"}}"#,
                 &[400, 422],
             ),
             row(
                 "a root with ..",
                 "PUT",
-                "/api/v1/storage/new",
+                "/api/v1/storages/new",
                 r#"{"spec":{"root":"/srv/../etc"}}"#,
                 &[400, 422],
             ),
             row(
                 "a private key that is none",
                 "PUT",
-                "/api/v1/host-key/new",
+                "/api/v1/host-keys/new",
                 r#"{"spec":{"private":"x"}}"#,
                 &[400, 422],
             ),
             row(
                 "a role that is none",
                 "PUT",
-                "/api/v1/administrator/new",
+                "/api/v1/administrators/new",
                 r#"{"spec":{"role":"god"}}"#,
                 &[400, 422],
             ),
             row(
                 "a token for nobody",
                 "PUT",
-                "/api/v1/api-token/new",
+                "/api/v1/api-tokens/new",
                 r#"{"spec":{"administrator":"no"}}"#,
                 &[400, 422],
             ),
-            row("a storage in use", "DELETE", "/api/v1/storage/files", "", &[409]),
+            row("a storage in use", "DELETE", "/api/v1/storages/files", "", &[409]),
         ],
     );
     drop(account);
@@ -382,7 +385,7 @@ fn a_change_of_what_was_changed_meanwhile_is_refused() {
             row(
                 "a change of what does not exist",
                 "PUT",
-                "/api/v1/account/no",
+                "/api/v1/accounts/no",
                 r#"{"spec":{}}"#,
                 &[404, 412],
             )
@@ -405,7 +408,7 @@ fn every_route_asks_for_a_token_and_for_its_role() {
         row(
             "a write",
             "PUT",
-            &format!("/api/v1/{kind}/new"),
+            &format!("{}/new", collection(kind)),
             r#"{"spec":{}}"#,
             &[403],
         )
@@ -424,12 +427,12 @@ fn every_route_asks_for_a_token_and_for_its_role() {
                 smuggled.to_string(),
                 &[403],
             ),
-            row("a join token", "POST", "/api/v1/join-token", "", &[403]),
-            row("a removal of a node", "DELETE", "/api/v1/node/1", "", &[403]),
+            row("a join token", "POST", "/api/v1/join-tokens", "", &[403]),
+            row("a removal of a node", "DELETE", "/api/v1/nodes/1", "", &[403]),
         ],
     );
-    operator.put("/api/v1/account/by-operator", &json!({})).ok();
-    assert_eq!(viewer.get("/api/v1/account/by-operator").status, 200);
+    operator.put("/api/v1/accounts/by-operator", &json!({})).ok();
+    assert_eq!(viewer.get("/api/v1/accounts/by-operator").status, 200);
     let good = cluster.token.clone();
     let mut flipped = good.clone();
     let last = flipped.pop().unwrap();
@@ -448,7 +451,7 @@ fn every_route_asks_for_a_token_and_for_its_role() {
             let asking = owner.with_token(token).with_limit(Duration::from_secs(10));
             let owner = &owner;
             scope.spawn(move || {
-                let reads = KINDS.map(|kind| row("a read", "GET", &format!("/api/v1/{kind}"), "", &[401, 429]));
+                let reads = KINDS.map(|kind| row("a read", "GET", &collection(kind), "", &[401, 429]));
                 check(owner, &asking, reads.into_iter().take(2).collect());
                 check(
                     owner,
@@ -456,7 +459,7 @@ fn every_route_asks_for_a_token_and_for_its_role() {
                     vec![row(
                         "a write",
                         "PUT",
-                        "/api/v1/account/new",
+                        "/api/v1/accounts/new",
                         r#"{"spec":{}}"#,
                         &[401, 429],
                     )],
@@ -468,29 +471,29 @@ fn every_route_asks_for_a_token_and_for_its_role() {
         &owner,
         &owner.with_token(None),
         vec![
-            row("a header of another kind", "GET", "/api/v1/account", "", &[401])
+            row("a header of another kind", "GET", "/api/v1/accounts", "", &[401])
                 .with("authorization", "AWS4-HMAC-SHA256 Credential=crushadmin/"),
-            row("two tokens", "GET", "/api/v1/account", "", &[401])
+            row("two tokens", "GET", "/api/v1/accounts", "", &[401])
                 .with("authorization", &format!("Bearer {good}"))
                 .with("authorization", "Bearer argosy_x"),
             row(
                 "a token in the query",
                 "GET",
-                &format!("/api/v1/account?token={good}"),
+                &format!("/api/v1/accounts?token={good}"),
                 "",
                 &[401],
             ),
             row(
                 "a path that ends elsewhere",
                 "GET",
-                "/health/live/..;/api/v1/account",
+                "/health/live/..;/api/v1/accounts",
                 "",
                 &[401, 404],
             ),
             row(
                 "a path with ..",
                 "GET",
-                "/health/live/../../api/v1/account",
+                "/health/live/../../api/v1/accounts",
                 "",
                 &[401, 404],
             ),

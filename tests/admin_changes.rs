@@ -48,11 +48,11 @@ fn a_patch_changes_what_it_names_and_is_refused_where_it_names_what_can_only_be_
             .ask("PATCH", &account.path(), &[], body.to_string().as_bytes());
         answer.unwrap_or_else(|error| panic!("{body}: {error}"))
     };
-    let made = patch(1, &json!({"spec": {"sessions_max": 3}})).ok().revision();
+    let made = patch(1, &json!({"spec": {"max_sessions": 3}})).ok().revision();
     for (body, field) in [
-        (json!({"spec": {"sessions_max": 4}, "revision": 1}), "revision"),
+        (json!({"spec": {"max_sessions": 4}, "revision": 1}), "revision"),
         (
-            json!({"spec": {"sessions_max": 4, "password_set": false}}),
+            json!({"spec": {"max_sessions": 4, "password_set": false}}),
             "spec.password_set",
         ),
     ] {
@@ -62,7 +62,7 @@ fn a_patch_changes_what_it_names_and_is_refused_where_it_names_what_can_only_be_
     }
     let kept = shared.api(0).get(&account.path()).ok().json();
     assert_eq!(
-        (&kept["revision"], &kept["spec"]["sessions_max"]),
+        (&kept["revision"], &kept["spec"]["max_sessions"]),
         (&json!(made), &json!(3))
     );
     let login = Login::new(&shared, &account, 2);
@@ -101,16 +101,16 @@ fn a_token_ends_with_its_administrator_on_every_node() {
     let shared = shared();
     let api = shared.api(0);
     let name = "ends-soon";
-    let administrator = format!("/api/v1/administrator/{name}");
+    let administrator = format!("/api/v1/administrators/{name}");
     api.put(&administrator, &json!({"role": "operator"})).ok();
     let made = api
-        .put(&format!("/api/v1/api-token/{name}"), &json!({"administrator": name}))
+        .put(&format!("/api/v1/api-tokens/{name}"), &json!({"administrator": name}))
         .ok()
         .json();
     let secret = made["secrets"][0]["secret"].as_str().unwrap().to_owned();
     for at in [0, 1, 2] {
         assert_eq!(
-            shared.api(at).with_token(Some(&secret)).get("/api/v1/account").status,
+            shared.api(at).with_token(Some(&secret)).get("/api/v1/accounts").status,
             200
         );
     }
@@ -121,10 +121,10 @@ fn a_token_ends_with_its_administrator_on_every_node() {
         shared
             .api(at)
             .with_token(Some(&secret))
-            .get("/api/v1/account")
+            .get("/api/v1/accounts")
             .problem(&[401]);
     }
-    api.delete(&format!("/api/v1/api-token/{name}")).ok();
+    api.delete(&format!("/api/v1/api-tokens/{name}")).ok();
     api.delete(&administrator).ok();
 }
 
@@ -134,12 +134,12 @@ fn a_read_sees_a_change_that_another_node_has_just_answered() {
     let account = Account::new(&shared);
     for round in 1..=20_u32 {
         let (writer, reader) = (round as usize % 3, (round as usize + 1) % 3);
-        let spec = json!({"sessions_max": round});
+        let spec = json!({"max_sessions": round});
         let revision = shared.api(writer).put(&account.path(), &spec).ok().revision();
         let seen = shared.api(reader).get(&account.path()).ok().json();
-        assert_eq!(seen["spec"]["sessions_max"], round);
+        assert_eq!(seen["spec"]["max_sessions"], round);
         let local = format!("{}?consistency=local&min_revision={revision}", account.path());
         let other = (round as usize + 2) % 3;
-        assert_eq!(shared.api(other).get(&local).ok().json()["spec"]["sessions_max"], round);
+        assert_eq!(shared.api(other).get(&local).ok().json()["spec"]["max_sessions"], round);
     }
 }

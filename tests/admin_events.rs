@@ -53,32 +53,31 @@ fn what_is_done_outside_the_catalog_is_written_down() {
     let mut reader = login.talk("slow_get.py", json!({"path": "/long"}));
     reader.expect("bytes");
     let session = eventually("a session on the second node", limits::START, || {
-        let list = api.get("/api/v1/session").ok().json();
+        let list = api.get("/api/v1/sessions").ok().json();
         list["sessions"][0]["id"]
             .as_str()
             .map(str::to_owned)
             .ok_or(list.to_string())
     });
-    api.ask("POST", &format!("/api/v1/session/{session}/close"), &[], b"")
+    api.ask("POST", &format!("/api/v1/sessions/{session}/close"), &[], b"")
         .unwrap()
         .ok();
     let nobody = "0".repeat(32);
     let missing = api
-        .ask("POST", &format!("/api/v1/session/{nobody}/close"), &[], b"")
+        .ask("POST", &format!("/api/v1/sessions/{nobody}/close"), &[], b"")
         .unwrap();
     missing.problem(&[404]);
 
-    let token = api
-        .post("/api/v1/join-token", &json!({"valid_seconds": 77}))
-        .ok()
-        .json();
-    api.ask("POST", "/api/v1/node/n2/lead", &[], b"").unwrap().ok();
+    let token = api.post("/api/v1/join-tokens", &json!({"ttl": "77s"})).ok().json();
+    api.ask("POST", "/api/v1/nodes/n2/transfer-leader", &[], b"")
+        .unwrap()
+        .ok();
     cluster.wait_voters(2);
-    api.ask("POST", "/api/v1/node/n9/lead", &[], b"")
+    api.ask("POST", "/api/v1/nodes/n9/transfer-leader", &[], b"")
         .unwrap()
         .problem(&[404]);
-    api.delete("/api/v1/node/n9").problem(&[404]);
-    api.with_limit(Duration::from_secs(30)).delete("/api/v1/node/n2").ok();
+    api.delete("/api/v1/nodes/n9").problem(&[404]);
+    api.with_limit(Duration::from_secs(30)).delete("/api/v1/nodes/n2").ok();
     // Its clients have their time, as whenever a node stops.
     eventually("the removed node stops in order", limits::START, || {
         let events = journal(&cluster, 1);

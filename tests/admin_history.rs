@@ -14,12 +14,12 @@ fn the_past_is_told_by_every_node_and_can_be_gone_back_to() {
     let cluster = Cluster::start(2);
     let (one, two) = (cluster.api(0), cluster.api(1));
     let first = one
-        .put("/api/v1/account/past", &json!({"sessions_max": 1}))
+        .put("/api/v1/accounts/past", &json!({"max_sessions": 1}))
         .ok()
         .revision();
-    one.put("/api/v1/account/past", &json!({"sessions_max": 2, "enabled": false}))
+    one.put("/api/v1/accounts/past", &json!({"max_sessions": 2, "enabled": false}))
         .ok();
-    two.delete("/api/v1/account/past").ok();
+    two.delete("/api/v1/accounts/past").ok();
     let told = two.get("/api/v1/history?kind=account&name=past").ok().json();
     let actions: Vec<_> = told["entries"]
         .as_array()
@@ -39,9 +39,9 @@ fn the_past_is_told_by_every_node_and_can_be_gone_back_to() {
     let plan = two.post("/api/v1/rollback?dry_run=true", &asked).ok().json();
     assert_eq!(plan["plan"]["counts"]["create"], 1, "{plan}");
     two.post("/api/v1/rollback?wait=enforced", &asked).enforced();
-    let back = one.get("/api/v1/account/past").ok().json();
+    let back = one.get("/api/v1/accounts/past").ok().json();
     assert_eq!(
-        (&back["spec"]["sessions_max"], &back["spec"]["enabled"]),
+        (&back["spec"]["max_sessions"], &back["spec"]["enabled"]),
         (&json!(1), &json!(false))
     );
     let gone = one
@@ -64,7 +64,7 @@ fn an_export_applied_to_an_empty_cluster_gives_the_same_catalog() {
     let cluster = Cluster::start(1);
     let account = Account::create(&cluster);
     let api = cluster.api(0);
-    api.put("/api/v1/group/partners", &json!({"description": "Partners"}))
+    api.put("/api/v1/groups/partners", &json!({"description": "Partners"}))
         .ok();
     let export = api.get("/api/v1/export?with_credentials=true").ok().json();
     let plain = api.get("/api/v1/export").ok().text();

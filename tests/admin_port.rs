@@ -66,7 +66,7 @@ fn behind_a_balancer_the_admin_api_knows_its_client_and_bans_the_client_alone() 
     trust(&cluster, &[one, two]);
     let client = address::of_client();
     for (through, name, from) in [(first, "one", "203.0.113.7"), (second, "two", "203.0.113.9")] {
-        let path = format!("/api/v1/group/{name}");
+        let path = format!("/api/v1/groups/{name}");
         let (status, body) = ask(&cluster, client, through, "PUT", &path);
         assert_eq!(status, 200, "{body}");
         let history = cluster
@@ -85,7 +85,7 @@ fn behind_a_balancer_the_admin_api_knows_its_client_and_bans_the_client_alone() 
         assert!(metrics.contains(&line), "{line} in\n{metrics}");
     }
     let ban = json!({"network": "203.0.113.7/32", "reason": "abuse"});
-    cluster.api(0).put("/api/v1/ban/abuse?wait=enforced", &ban).enforced();
+    cluster.api(0).put("/api/v1/bans/abuse?wait=enforced", &ban).enforced();
     assert_eq!(ask(&cluster, client, first, "GET", "/api/v1/status").0, 403);
     assert_eq!(ask(&cluster, client, first, "GET", "/health/ready").0, 200);
     assert_eq!(ask(&cluster, client, first, "GET", "/metrics").0, 200);
@@ -141,11 +141,11 @@ fn a_node_that_is_told_to_stop_hands_over_and_serves_on_while_balancers_learn_th
     node.stop();
     // Longer than a stop may take here: only the second signal can end it.
     node.start_with(|command| {
-        command.env("ARGOSY_STOP_NOTICE_SECONDS", "600");
+        command.env("ARGOSY_SHUTDOWN_DELAY", "10m");
     });
     cluster.wait_ready(1);
     eventually("it leads", limits::START, || {
-        let done = cluster.cli(0, &["node", "lead", &node.name], b"");
+        let done = cluster.cli(0, &["node", "transfer-leader", &node.name], b"");
         done.status.success().then_some(()).ok_or_else(|| done.said())
     });
     node.process().as_ref().unwrap().terminate();

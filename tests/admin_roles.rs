@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use crate::rig::{Api, Cluster, among_others};
+use crate::rig::{Api, Cluster, among_others, collection};
 
 /// Roles from the least to the most.
 const ROLES: [&str; 4] = ["nobody", "viewer", "operator", "owner"];
@@ -36,18 +36,18 @@ const OTHERS: [(&str, &str, &str); 19] = [
     ("GET", "/api/v1/openapi.json", "viewer"),
     ("GET", "/api/v1/status", "viewer"),
     ("GET", "/api/v1/watch", "viewer"),
-    ("GET", "/api/v1/session", "viewer"),
-    ("POST", "/api/v1/session/{id}/close", "operator"),
+    ("GET", "/api/v1/sessions", "viewer"),
+    ("POST", "/api/v1/sessions/{id}/close", "operator"),
     ("POST", "/api/v1/apply", "operator"),
     ("POST", "/api/v1/rollback", "operator"),
     ("GET", "/api/v1/export", "viewer"),
     ("GET", "/api/v1/history", "viewer"),
     ("GET", "/api/v1/history/diff", "viewer"),
     ("GET", "/api/v1/history/{revision}", "viewer"),
-    ("GET", "/api/v1/node", "viewer"),
-    ("DELETE", "/api/v1/node/{id}", "owner"),
-    ("POST", "/api/v1/node/{id}/lead", "owner"),
-    ("POST", "/api/v1/join-token", "owner"),
+    ("GET", "/api/v1/nodes", "viewer"),
+    ("DELETE", "/api/v1/nodes/{id}", "owner"),
+    ("POST", "/api/v1/nodes/{id}/transfer-leader", "owner"),
+    ("POST", "/api/v1/join-tokens", "owner"),
 ];
 
 fn golden() -> Vec<(String, String, &'static str)> {
@@ -56,7 +56,7 @@ fn golden() -> Vec<(String, String, &'static str)> {
         .map(|(method, path, role)| (method.to_owned(), path.to_owned(), role))
         .collect();
     for (kind, writer) in KINDS {
-        let list = format!("/api/v1/{kind}");
+        let list = collection(kind);
         let one = format!("{list}/{{name}}");
         rows.push(("GET".to_owned(), list, "viewer"));
         rows.push(("GET".to_owned(), one.clone(), "viewer"));
@@ -70,10 +70,10 @@ fn golden() -> Vec<(String, String, &'static str)> {
 /// An administrator of this role, with a token of its own.
 fn with_role(api: &Api, role: &str) -> Api {
     let name = format!("a-{role}");
-    api.put(&format!("/api/v1/administrator/{name}"), &json!({"role": role}))
+    api.put(&format!("/api/v1/administrators/{name}"), &json!({"role": role}))
         .ok();
     let made = api
-        .put(&format!("/api/v1/api-token/{name}"), &json!({"administrator": name}))
+        .put(&format!("/api/v1/api-tokens/{name}"), &json!({"administrator": name}))
         .ok()
         .json();
     api.with_token(Some(made["secrets"][0]["secret"].as_str().unwrap()))

@@ -47,8 +47,8 @@ fn a_password_keeps_the_rules_grows_old_and_does_not_come_again_and_an_idle_acco
     let _among = among_others();
     let cluster = Cluster::start(1);
     let rules = json!({
-        "inactive_days_max": 100,
-        "passwords": {"length_min": 12, "entropy_bits_min": 40, "age_days_max": 90, "former_kept": 2},
+        "max_inactivity": "100d",
+        "passwords": {"min_length": 12, "min_entropy": 40, "max_age": "90d", "history_count": 2},
     });
     let path = "/api/v1/settings/cluster?wait=enforced";
     cluster.api(0).put(path, &rules).enforced();
@@ -91,7 +91,7 @@ fn a_password_keeps_the_rules_grows_old_and_does_not_come_again_and_an_idle_acco
     assert!(of_idle.works(), "it was meant, though nothing differs");
     let of_edited = Login::new(&cluster, &edited, 0);
     assert!(!of_edited.works(), "nobody used this one either");
-    edited.change(&cluster, 0, json!({"sessions_max": 5}));
+    edited.change(&cluster, 0, json!({"max_sessions": 5}));
     assert!(of_edited.works(), "changing the account makes it usable again");
 }
 
@@ -133,8 +133,8 @@ fn a_revocation_list_is_fetched_from_where_its_authority_publishes_it() {
     let address = publisher(published.clone());
     let tell = |name: &str, file: &str| {
         let spec = json!({"kind": "tls-client", "certificates": [certifier.pem()],
-            "revocation_source": {"url": format!("http://{address}/{file}"), "every_seconds": FETCHED_EVERY.as_secs()}});
-        cluster.api(0).put(&format!("/api/v1/authority/{name}"), &spec).ok();
+            "revocation_source": {"url": format!("http://{address}/{file}"), "interval": format!("{}s", FETCHED_EVERY.as_secs())}});
+        cluster.api(0).put(&format!("/api/v1/authorities/{name}"), &spec).ok();
     };
     tell("publishers", "ca.crl");
     tell("silent", "nothing");
@@ -142,7 +142,7 @@ fn a_revocation_list_is_fetched_from_where_its_authority_publishes_it() {
         eventually("the list", limit, || {
             let authority = cluster
                 .api(at)
-                .get("/api/v1/authority/publishers?consistency=local")
+                .get("/api/v1/authorities/publishers?consistency=local")
                 .ok();
             let authority = authority.json();
             match &authority["spec"]["revocation_facts"][0] {
@@ -174,6 +174,6 @@ fn a_revocation_list_is_fetched_from_where_its_authority_publishes_it() {
         arrives(at, 2, limits::START);
     }
     for name in ["publishers", "silent"] {
-        cluster.api(0).delete(&format!("/api/v1/authority/{name}")).ok();
+        cluster.api(0).delete(&format!("/api/v1/authorities/{name}")).ok();
     }
 }

@@ -14,21 +14,21 @@ fn cluster() -> Cluster {
     let cluster = Cluster::start(3);
     settings(
         &cluster,
-        json!({"failures_per_address_max": FAILURES_MAX, "ban_seconds": 600}),
+        json!({"max_failures_per_address": FAILURES_MAX, "ban_duration": "10m"}),
     );
     cluster
 }
 
 /// Delays would only make these tests slow: the bans are what is looked at.
 fn settings(cluster: &Cluster, throttle: Value) {
-    let spec = json!({"login_delay_millis": 0, "login_delay_max_millis": 0, "throttle": throttle});
+    let spec = json!({"login_delay": "0s", "max_login_delay": "0s", "throttle": throttle});
     let path = "/api/v1/settings/cluster?wait=enforced";
     cluster.api(0).put(path, &spec).enforced();
 }
 
 /// The names of all bans, as node `at` has them.
 fn bans(cluster: &Cluster, at: usize) -> Vec<String> {
-    let list = cluster.api(at).get("/api/v1/ban?consistency=local").ok().json();
+    let list = cluster.api(at).get("/api/v1/bans?consistency=local").ok().json();
     let objects = list["objects"].as_array().unwrap();
     objects
         .iter()
@@ -69,7 +69,7 @@ fn an_attack_over_three_nodes_is_counted_as_one_and_its_ban_is_everywhere() {
     assert!(shown.out.contains("failed logins"), "{}", shown.out);
     cluster
         .api(1)
-        .delete(&format!("/api/v1/ban/{name}?wait=enforced"))
+        .delete(&format!("/api/v1/bans/{name}?wait=enforced"))
         .enforced();
     assert!(attacker.works(), "the ban was removed");
     assert!(guess(&cluster, &attacker, 2), "counting begins anew");
@@ -95,7 +95,7 @@ fn an_account_guessed_at_from_many_addresses_takes_no_password_on_any_node_but_s
     let cluster = Cluster::start(3);
     settings(
         &cluster,
-        json!({"failures_per_account_max": GUESSES, "ban_seconds": 600}),
+        json!({"max_failures_per_account": GUESSES, "ban_duration": "10m"}),
     );
     let (account, other) = (Account::create(&cluster), Account::create(&cluster));
     let owner = Login::new(&cluster, &account, 0);
@@ -122,7 +122,7 @@ fn an_account_guessed_at_from_many_addresses_takes_no_password_on_any_node_but_s
     }
     idle.say("list /");
     assert!(idle.expect("did")["error"].is_null(), "a session that ran before");
-    let path = format!("/api/v1/ban/{name}?wait=enforced");
+    let path = format!("/api/v1/bans/{name}?wait=enforced");
     cluster.api(1).delete(&path).enforced();
     assert!(
         Login::new(&cluster, &account, 2).by_password().works(),
@@ -186,7 +186,7 @@ fn a_ban_by_an_administrator_closes_sessions_everywhere_and_ends_by_itself() {
     cluster
         .api(0)
         .put(
-            "/api/v1/ban/abuse",
+            "/api/v1/bans/abuse",
             &json!({"account": account.name, "reason": "abuse"}),
         )
         .ok();
@@ -198,14 +198,14 @@ fn a_ban_by_an_administrator_closes_sessions_everywhere_and_ends_by_itself() {
         assert_eq!(gauge(&cluster, at, "account"), 1, "node {at}");
         assert_eq!(gauge(&cluster, at, "network"), 0, "node {at}");
     }
-    cluster.api(2).delete("/api/v1/ban/abuse?wait=enforced").enforced();
+    cluster.api(2).delete("/api/v1/bans/abuse?wait=enforced").enforced();
     assert!(logins.iter().all(|login| login.works()));
     let network = format!("{}/32", logins[1].from);
     let until = cluster_time(Duration::from_secs(12));
     cluster
         .api(1)
         .put(
-            "/api/v1/ban/short?wait=enforced",
+            "/api/v1/bans/short?wait=enforced",
             &json!({"network": network, "until": until}),
         )
         .enforced();
@@ -244,7 +244,7 @@ fn without_a_quorum_each_node_keeps_to_its_share_and_an_allowed_network_is_never
     let account = Account::create(&cluster);
     let allowed = Login::new(&cluster, &account, 0).by_password();
     let throttle = json!({
-        "failures_per_address_max": FAILURES_MAX, "ban_seconds": 600, "allow": [format!("{}/32", allowed.from)],
+        "max_failures_per_address": FAILURES_MAX, "ban_duration": "10m", "allow": [format!("{}/32", allowed.from)],
     });
     settings(&cluster, throttle);
     let guess_past_the_limit = || {

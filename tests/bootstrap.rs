@@ -31,7 +31,7 @@ fn join_refused(cluster: &Cluster, token: &str, what: &str) -> Done {
 }
 
 fn members(cluster: &Cluster) -> usize {
-    cluster.api(0).get("/api/v1/node").ok().json()["nodes"]
+    cluster.api(0).get("/api/v1/nodes").ok().json()["nodes"]
         .as_array()
         .unwrap()
         .len()
@@ -47,7 +47,7 @@ fn a_first_node_serves_sftp_and_nothing_else_and_its_token_is_an_owners() {
     assert_eq!(api.with_token(None).get("/health/cluster").status, 200);
     let account = Account::create(&cluster);
     assert!(Login::new(&cluster, &account, 0).works());
-    let services = api.get("/api/v1/service").ok().json()["objects"].clone();
+    let services = api.get("/api/v1/services").ok().json()["objects"].clone();
     let kinds: Vec<_> = services
         .as_array()
         .unwrap()
@@ -159,7 +159,7 @@ fn a_join_token_works_once_and_only_in_its_time() {
     cluster.wait_voters(2);
     join_refused(&cluster, &token, "a used token");
     assert_eq!(members(&cluster), 2);
-    let brief = cluster.api(0).post("/api/v1/join-token", &json!({"valid_seconds": 1}));
+    let brief = cluster.api(0).post("/api/v1/join-tokens", &json!({"ttl": "1s"}));
     if brief.status == 200 {
         let json = brief.json();
         let old = json["token"].as_str().unwrap().to_owned();
@@ -219,14 +219,14 @@ fn a_removed_node_is_no_longer_heard_and_its_place_can_be_taken() {
     // It comes back with all it had: certificate, log, data key.
     cluster.nodes[2].start();
     let mut changed = account.clone();
-    changed.spec["sessions_max"] = json!(7);
+    changed.spec["max_sessions"] = json!(7);
     changed.tell(&cluster, 1);
     std::thread::sleep(std::time::Duration::from_secs(2));
     assert_eq!(members(&cluster), 2, "a removed node came back by itself");
     let seen = cluster.api(2).with_limit(std::time::Duration::from_secs(3));
     if let Ok(answer) = seen.ask("GET", &format!("{}?consistency=local", account.path()), &[], b"") {
         assert_ne!(
-            answer.json()["spec"]["sessions_max"],
+            answer.json()["spec"]["max_sessions"],
             7,
             "a removed node was told of a change"
         );

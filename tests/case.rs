@@ -57,12 +57,12 @@ fn a_denial_holds_for_every_spelling_that_the_file_system_takes() {
         std::fs::write(behind.join(folder).join("file"), folder).unwrap();
     }
     let mounted = Mounted::new(&behind, shared.path("case"));
-    let storage = "/api/v1/storage/case?wait=enforced";
-    let spec = json!({"root": mounted.at, "durability": "relaxed", "reserve_bytes": 0, "ignores_case": true});
+    let storage = "/api/v1/storages/case?wait=enforced";
+    let spec = json!({"root": mounted.at, "durability": "relaxed", "reserve": 0, "case_insensitive": true});
     shared.api(0).put(storage, &spec).enforced();
     let mut account = Account::create(&shared);
     let grants = json!([{"allow": ["all"]}, {"path": "/case/secret", "deny": ["all"]}]);
-    let mounts = json!([{"at": "/case", "storage": "case", "folder": "/", "grants": grants}]);
+    let mounts = json!([{"path": "/case", "storage": "case", "folder": "/", "grants": grants}]);
     account.change(&shared, 0, json!({"mounts": mounts}));
     let service = Service::create_as(&shared, "http", &json!({}));
     for (at, node) in shared.nodes.iter().enumerate() {

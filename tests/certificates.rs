@@ -58,7 +58,7 @@ impl<'a> House<'a> {
 
 #[track_caller]
 fn tell(cluster: &Cluster, name: &str, spec: &Value) {
-    let path = format!("/api/v1/authority/{name}?wait=enforced&timeout=10s");
+    let path = format!("/api/v1/authorities/{name}?wait=enforced&timeout=10s");
     cluster.api(0).put(&path, spec).enforced();
 }
 
@@ -204,7 +204,9 @@ fn what_takes_a_certificate_away_ends_its_sessions_on_every_node() {
 fn a_certificate_counts_as_a_key_where_a_password_is_asked_for_besides() {
     let shared = shared();
     let mut house = House::new(&shared, "ca-both");
-    house.account.change(&shared, 0, json!({"proofs": "password+key"}));
+    house
+        .account
+        .change(&shared, 0, json!({"required_auth": "password+key"}));
     let arguments = ["-I", "a", "-n", &house.account.name, "-V", "-1h:+1h"];
     let file = house.certified(key(0), "both", &arguments);
     assert!(!house.lets_in(&file, 0), "the certificate alone");

@@ -130,7 +130,7 @@ fn a_key_or_a_grant_is_added_or_removed_once_when_that_is_repeated_by_its_id() {
     let account = Account::create(&shared);
     let name = account.name.as_str();
     let revision = || {
-        let shown = shared.api(0).get(&format!("/api/v1/account/{name}")).ok().json();
+        let shown = shared.api(0).get(&format!("/api/v1/accounts/{name}")).ok().json();
         shown["revision"].as_u64().unwrap()
     };
     let file = account::key(1).with_extension("pub").display().to_string();
@@ -309,7 +309,7 @@ fn an_apply_in_parts_makes_many_objects_and_keeps_what_came_before_a_refusal() {
     };
     let apply = |file: &str, more: &[&str]| shared.cli(1, &[&["apply", "-f", file][..], more].concat(), b"");
     let revision = || {
-        shared.api(0).get("/api/v1/storage").ok().json()["revision"]
+        shared.api(0).get("/api/v1/storages").ok().json()["revision"]
             .as_u64()
             .unwrap()
     };
@@ -318,13 +318,13 @@ fn an_apply_in_parts_makes_many_objects_and_keeps_what_came_before_a_refusal() {
         (0..1_201).map(|number| object(number, json!({}))).collect(),
     );
     let begun = revision();
-    let done = apply(&all, &["--in-parts", "--wait"]).ok();
+    let done = apply(&all, &["--batched", "--wait"]).ok();
     for sentence in ["500 objects are applied", "201 objects are applied"] {
         assert!(done.said().contains(sentence), "{}", done.said());
     }
     assert!(revision() >= begun + 3, "three changes");
     for number in [0, 499, 500, 1_200] {
-        shared.api(2).get(&format!("/api/v1/account/part-{number}")).ok();
+        shared.api(2).get(&format!("/api/v1/accounts/part-{number}")).ok();
     }
     // A list is whole though the API gives it in pages.
     let list = ["account", "list", "--name", "part-*", "--output", "json"];
@@ -332,19 +332,23 @@ fn an_apply_in_parts_makes_many_objects_and_keeps_what_came_before_a_refusal() {
     assert_eq!(listed.len(), 1_201);
     // The third part is refused: what came before it stays made, and the reason is said.
     let mut objects: Vec<Value> = (0..1_201)
-        .map(|number| object(number, json!({"sessions_max": 7})))
+        .map(|number| object(number, json!({"max_sessions": 7})))
         .collect();
     objects[1_100] = object(1_100, json!({"groups": ["no-such-group"]}));
     let some = written("refused.json", objects);
-    let refused = apply(&some, &["--in-parts"]).refused();
+    let refused = apply(&some, &["--batched"]).refused();
     assert_eq!(refused.status.code(), Some(1), "{}", refused.err);
     assert!(refused.err.contains("no-such-group"), "{}", refused.err);
-    let sessions_max = |number: usize| {
-        let shown = shared.api(0).get(&format!("/api/v1/account/part-{number}")).ok().json();
-        shown["spec"]["sessions_max"].clone()
+    let max_sessions = |number: usize| {
+        let shown = shared
+            .api(0)
+            .get(&format!("/api/v1/accounts/part-{number}"))
+            .ok()
+            .json();
+        shown["spec"]["max_sessions"].clone()
     };
-    assert_eq!((sessions_max(0), sessions_max(999)), (json!(7), json!(7)));
-    assert_eq!((sessions_max(1_000), sessions_max(1_200)), (Value::Null, Value::Null));
+    assert_eq!((max_sessions(0), max_sessions(999)), (json!(7), json!(7)));
+    assert_eq!((max_sessions(1_000), max_sessions(1_200)), (Value::Null, Value::Null));
     // What holds for one change alone is refused before anything is sent.
     let expected = shared.path("expected.json");
     let document = json!({
@@ -352,17 +356,17 @@ fn an_apply_in_parts_makes_many_objects_and_keeps_what_came_before_a_refusal() {
         "expected": [{"kind": "account", "name": "part-0", "revision": 1}],
     });
     std::fs::write(&expected, document.to_string()).unwrap();
-    let refused = apply(&expected.display().to_string(), &["--in-parts"]).refused();
-    assert!(refused.err.contains("--in-parts"), "{}", refused.err);
-    assert_eq!(sessions_max(0), json!(7));
+    let refused = apply(&expected.display().to_string(), &["--batched"]).refused();
+    assert!(refused.err.contains("--batched"), "{}", refused.err);
+    assert_eq!(max_sessions(0), json!(7));
     let deletes: Vec<_> = (0..1_201)
         .map(|number| json!({"kind": "account", "name": format!("part-{number}")}))
         .collect();
     let path = shared.path("deletes.json");
     std::fs::write(&path, json!({ "deletes": deletes }).to_string()).unwrap();
-    apply(&path.display().to_string(), &["--in-parts"]).ok();
+    apply(&path.display().to_string(), &["--batched"]).ok();
     shared
         .api(2)
-        .get("/api/v1/account/part-1200?min_revision=1")
+        .get("/api/v1/accounts/part-1200?min_revision=1")
         .problem(&[404]);
 }

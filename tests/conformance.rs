@@ -140,7 +140,7 @@ fn prepared(cluster: &Cluster) -> (Account, Ground) {
     static GROUND: OnceLock<()> = OnceLock::new();
     let mut account = Account::new(cluster);
     let folder = format!("/{}/{LOCKED}", account.name);
-    account.spec["mounts"] = json!([{"at": format!("/{LOCKED}"), "storage": "files", "folder": folder,
+    account.spec["mounts"] = json!([{"path": format!("/{LOCKED}"), "storage": "files", "folder": folder,
         "grants": [{"allow": ["read", "list"]}]}]);
     account.tell(cluster, 0);
     // Runs share what lies outside.

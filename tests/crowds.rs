@@ -21,12 +21,12 @@ pub fn connect(from: Ipv4Addr, to: SocketAddr) -> TcpStream {
 
 /// A second service on every node, like the first but for `fields`.
 fn service(cluster: &Cluster, name: &str, port: u16, fields: Value) {
-    let mut spec = cluster.api(0).get("/api/v1/service/sftp").ok().json()["spec"].clone();
+    let mut spec = cluster.api(0).get("/api/v1/services/sftp").ok().json()["spec"].clone();
     spec["port"] = json!(port);
     for (field, value) in fields.as_object().unwrap() {
         spec[field] = value.clone();
     }
-    let path = format!("/api/v1/service/{name}?wait=enforced");
+    let path = format!("/api/v1/services/{name}?wait=enforced");
     cluster.api(0).put(&path, &spec).enforced();
 }
 
@@ -86,7 +86,7 @@ fn behind_a_balancer_the_address_of_its_header_counts() {
     ];
     let trusted: Vec<_> = named.iter().map(|((_, own), _)| format!("{own}/32")).collect();
     service(&shared, "balanced", port, json!({"proxy_networks": trusted}));
-    account.change(&shared, 0, json!({"sources": ["203.0.113.0/24"]}));
+    account.change(&shared, 0, json!({"allowed_networks": ["203.0.113.0/24"]}));
     for ((through, _), peer) in named {
         let mut login = Login::new(&shared, &account, 0);
         login.server = through;
@@ -105,7 +105,7 @@ fn behind_a_balancer_the_address_of_its_header_counts() {
     assert!(!past.works(), "a client past the balancer was let in");
     shared
         .api(0)
-        .delete("/api/v1/service/balanced?wait=enforced")
+        .delete("/api/v1/services/balanced?wait=enforced")
         .enforced();
 }
 
@@ -113,7 +113,7 @@ fn behind_a_balancer_the_address_of_its_header_counts() {
 fn a_header_from_a_stranger_gains_nothing_and_is_counted() {
     let shared = shared();
     let mut account = Account::create(&shared);
-    account.change(&shared, 0, json!({"sources": ["203.0.113.0/24"]}));
+    account.change(&shared, 0, json!({"allowed_networks": ["203.0.113.0/24"]}));
     let server = shared.nodes[2].at(SFTP_PORT);
     let counted = || metric(&shared, 2, "argosy_listener_proxy_errors_total{kind=\"stranger\"}");
     let before = counted();
@@ -144,12 +144,17 @@ fn a_service_for_some_networks_is_for_them_alone() {
     let mut login = Login::new(&shared, &account, 0);
     login.server.set_port(port);
     let own = IpAddr::V4(login.from);
-    service(&shared, "narrow", port, json!({"sources": [format!("{own}/32")]}));
+    service(
+        &shared,
+        "narrow",
+        port,
+        json!({"allowed_networks": [format!("{own}/32")]}),
+    );
     assert!(login.works());
     let mut other = Login::new(&shared, &account, 0);
     other.server.set_port(port);
     assert!(!other.works(), "a foreign address was let in");
-    shared.api(0).delete("/api/v1/service/narrow?wait=enforced").enforced();
+    shared.api(0).delete("/api/v1/services/narrow?wait=enforced").enforced();
 }
 
 #[test]
@@ -157,7 +162,7 @@ fn a_service_that_goes_off_lets_transfers_end_and_idle_sessions_go() {
     let shared = shared();
     let account = Account::create(&shared);
     let port = SFTP_PORT + 142;
-    service(&shared, "leaving", port, json!({"drain_seconds": 15}));
+    service(&shared, "leaving", port, json!({"drain": "15s"}));
     account.plant_long("long", 64 << 20);
     let mut login = Login::new(&shared, &account, 1);
     login.server.set_port(port);
@@ -165,7 +170,7 @@ fn a_service_that_goes_off_lets_transfers_end_and_idle_sessions_go() {
     reader.expect("bytes");
     let mut idle = login.talk("idle.py", json!({}));
     idle.expect("started");
-    service(&shared, "leaving", port, json!({"drain_seconds": 15, "enabled": false}));
+    service(&shared, "leaving", port, json!({"drain": "15s", "enabled": false}));
     let begun = std::time::Instant::now();
     assert!(TcpStream::connect(login.server).is_err(), "the port is still open");
     idle.within("ended", Duration::from_secs(12));
@@ -179,5 +184,8 @@ fn a_service_that_goes_off_lets_transfers_end_and_idle_sessions_go() {
     );
     reader.within("ended", limits::LINE);
     assert!(begun.elapsed() > Duration::from_secs(14), "cut before its time");
-    shared.api(0).delete("/api/v1/service/leaving?wait=enforced").enforced();
+    shared
+        .api(0)
+        .delete("/api/v1/services/leaving?wait=enforced")
+        .enforced();
 }

@@ -29,7 +29,7 @@ fn curl_puts_and_gets_and_resumes_on_every_node_by_http_1_and_2() {
     let cluster = &*shared;
     let account = Account::create(cluster);
     let certificate = json!({"self_signed": {"names": ["files.example.org"], "days": 30}});
-    let path = "/api/v1/certificate/http-test?wait=enforced&timeout=10s";
+    let path = "/api/v1/certificates/http-test?wait=enforced&timeout=10s";
     cluster.api(0).put(path, &certificate).enforced();
     let plain = Service::create_as(cluster, "http", &json!({}));
     let secure = Service::create_as(cluster, "https", &json!({"tls": {"certificates": ["http-test"]}}));

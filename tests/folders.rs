@@ -104,7 +104,8 @@ fn a_further_mount_shows_what_its_grants_allow_and_no_rename_crosses_storages() 
     let common = shared.path("second").join("common");
     std::fs::create_dir_all(&common).unwrap();
     std::fs::write(common.join("read-me"), b"common").unwrap();
-    let mount = |grants: Value| json!([{"at": "/shared", "storage": "second", "folder": "/common", "grants": grants}]);
+    let mount =
+        |grants: Value| json!([{"path": "/shared", "storage": "second", "folder": "/common", "grants": grants}]);
     account.change(
         &shared,
         0,

@@ -13,7 +13,7 @@ fn a_change_answered_as_unknown_is_never_answered_as_failed() {
     let _among = among_others();
     let cluster = Cluster::start(3);
     let id = "0000000000000000000000000000abcd";
-    let spec = json!({"sessions_max": 9});
+    let spec = json!({"max_sessions": 9});
     // For half a second a leader cannot know that nobody answers it any more, and appends. Asked later it refuses, and
     // nothing was done: then the moment is sought again.
     let others = eventually("a change of unknown outcome", limits::START, || {
@@ -23,7 +23,7 @@ fn a_change_answered_as_unknown_is_never_answered_as_failed() {
         for at in others {
             cluster.nodes[at].freeze();
         }
-        let answer = api.try_put("/api/v1/account/unknown", &[("x-request-id", id)], &spec);
+        let answer = api.try_put("/api/v1/accounts/unknown", &[("x-request-id", id)], &spec);
         for at in others {
             cluster.nodes[at].thaw();
         }
@@ -39,7 +39,7 @@ fn a_change_answered_as_unknown_is_never_answered_as_failed() {
     // The same request, repeated, ends in one change, whatever became of the first try.
     eventually("the repeated request is made", limits::START, || {
         let api = cluster.api(others[0]);
-        let answer = api.try_put("/api/v1/account/unknown", &[("x-request-id", id)], &spec)?;
+        let answer = api.try_put("/api/v1/accounts/unknown", &[("x-request-id", id)], &spec)?;
         if answer.status == 200 {
             Ok(())
         } else {
@@ -47,8 +47,8 @@ fn a_change_answered_as_unknown_is_never_answered_as_failed() {
         }
     });
     let api = cluster.api(others[1]);
-    let seen: Value = api.get("/api/v1/account/unknown").ok().json();
-    assert_eq!(seen["spec"]["sessions_max"], 9);
+    let seen: Value = api.get("/api/v1/accounts/unknown").ok().json();
+    assert_eq!(seen["spec"]["max_sessions"], 9);
     let made = api.get("/api/v1/history?kind=account&name=unknown").ok().json();
     assert_eq!(made["entries"].as_array().map(Vec::len), Some(1), "{made}");
 }
@@ -62,7 +62,7 @@ fn a_node_that_was_frozen_while_leading_does_not_take_changes_as_leader() {
     cluster.nodes[old].freeze();
     eventually("another leader takes changes", limits::START, || {
         let api = cluster.api(other).with_limit(Duration::from_secs(2));
-        let answer = api.try_put("/api/v1/account/contested", &[], &json!({"sessions_max": 2}))?;
+        let answer = api.try_put("/api/v1/accounts/contested", &[], &json!({"max_sessions": 2}))?;
         if answer.status == 200 {
             Ok(())
         } else {
@@ -73,12 +73,12 @@ fn a_node_that_was_frozen_while_leading_does_not_take_changes_as_leader() {
     // It may not answer from before: the first linearizable read after it wakes shows the change.
     let seen = eventually("the old leader answers", limits::START, || {
         let api = cluster.api(old).with_limit(Duration::from_secs(3));
-        let answer = api.ask("GET", "/api/v1/account/contested", &[], b"")?;
+        let answer = api.ask("GET", "/api/v1/accounts/contested", &[], b"")?;
         match answer.status {
             503 => Err(answer.text()),
             _ => Ok(answer),
         }
     });
     assert_eq!(seen.status, 200, "a stale read: {}", seen.text());
-    assert_eq!(seen.json()["spec"]["sessions_max"], 2);
+    assert_eq!(seen.json()["spec"]["max_sessions"], 2);
 }

@@ -480,14 +480,14 @@ fn an_account_disabled_in_an_upload_ends_it_at_once_and_nothing_is_published() {
         command
     })
     .unwrap();
-    let sessions = || cluster.api(1).get("/api/v1/session").ok().json().to_string();
+    let sessions = || cluster.api(1).get("/api/v1/sessions").ok().json().to_string();
     eventually("a session of the upload", Duration::from_secs(20), || {
         let all = sessions();
         if all.contains(&account.name) { Ok(()) } else { Err(all) }
     });
     let mut spec = account.spec.clone();
     spec["enabled"] = json!(false);
-    let path = format!("/api/v1/account/{}?wait=enforced&timeout=10s", account.name);
+    let path = format!("/api/v1/accounts/{}?wait=enforced&timeout=10s", account.name);
     cluster.api(2).put(&path, &spec).enforced();
     eventually("the upload has ended", limits::LINE, || {
         match child.try_wait().unwrap() {

@@ -30,16 +30,16 @@ fn a_change_is_found_in_the_history_and_taken_back_without_its_password() {
     let shared = shared();
     let account = Account::create(&shared);
     let name = account.name.as_str();
-    let before = revision(&shared, &["account", "set", name, "--source", "127.0.0.0/8"]);
+    let before = revision(&shared, &["account", "set", name, "--allowed-network", "127.0.0.0/8"]);
     let changed = revision(
         &shared,
         &[
             "account",
             "set",
             name,
-            "--source",
+            "--allowed-network",
             "192.0.2.0/24",
-            "--sessions-max",
+            "--max-sessions",
             "3",
         ],
     );
@@ -65,7 +65,7 @@ fn a_change_is_found_in_the_history_and_taken_back_without_its_password() {
     assert_eq!(table.lines().count(), 3, "{table}");
     assert!(table.contains("root@n1"), "{table}");
     let one = run(&shared, &["history", &changed]).ok().out;
-    assert!(one.contains("+ 192.0.2.0/24") && one.contains("sessions_max"), "{one}");
+    assert!(one.contains("+ 192.0.2.0/24") && one.contains("max_sessions"), "{one}");
     let diff = run(&shared, &["diff", "account", name, &before]).ok().out;
     assert!(
         diff.contains("enabled") && diff.contains("yes -> no") && diff.contains("password"),
@@ -80,7 +80,7 @@ fn a_change_is_found_in_the_history_and_taken_back_without_its_password() {
         .ok()
         .out;
     assert!(plan.contains("- 192.0.2.0/24") && !plan.contains("yes -> no"), "{plan}");
-    assert_eq!(json(&shared, &["account", "show", name])["spec"]["sessions_max"], 3);
+    assert_eq!(json(&shared, &["account", "show", name])["spec"]["max_sessions"], 3);
     let unasked = run(&shared, &["rollback", &before, "--object", &object]).refused();
     assert_eq!(unasked.status.code(), Some(2), "{}", unasked.err);
     assert!(unasked.err.contains("--yes"), "{}", unasked.err);
@@ -94,14 +94,14 @@ fn a_change_is_found_in_the_history_and_taken_back_without_its_password() {
     };
     on_terminal("n", "nothing was changed");
     on_terminal("", "nothing was changed");
-    assert_eq!(json(&shared, &["account", "show", name])["spec"]["sessions_max"], 3);
+    assert_eq!(json(&shared, &["account", "show", name])["spec"]["max_sessions"], 3);
     on_terminal("y", "keeps enabled");
     run(&shared, &["rollback", &changed, "--object", &object, "--yes", "--wait"]).ok();
-    assert_eq!(json(&shared, &["account", "show", name])["spec"]["sessions_max"], 3);
+    assert_eq!(json(&shared, &["account", "show", name])["spec"]["max_sessions"], 3);
     let done = run(&shared, &["rollback", &before, "--object", &object, "--yes", "--wait"]).ok();
     assert!(done.out.contains("keeps enabled"), "{}", done.out);
     let shown = json(&shared, &["account", "show", name]);
-    assert_eq!(shown["spec"]["sessions_max"], Value::Null);
+    assert_eq!(shown["spec"]["max_sessions"], Value::Null);
     assert_eq!(shown["spec"]["enabled"], false);
     run(
         &shared,
@@ -192,7 +192,7 @@ fn a_watch_tells_changes_from_a_revision_on() {
     let shared = shared();
     let account = Account::create(&shared);
     let name = account.name.as_str();
-    let from = revision(&shared, &["account", "set", name, "--sessions-max", "7"]);
+    let from = revision(&shared, &["account", "set", name, "--max-sessions", "7"]);
     run(&shared, &["account", "disable", name]).ok();
     run(&shared, &["account", "delete", name]).ok();
     let mut command = crate::rig::cluster::argosy();
@@ -245,7 +245,7 @@ fn a_watch_whose_server_dies_goes_on_at_the_next_and_misses_and_repeats_nothing(
     cluster.nodes[0].stop();
     let api = cluster.api(2);
     crate::rig::eventually("a change is made", crate::rig::limits::START, || {
-        let answer = api.put("/api/v1/account/four", &serde_json::json!({}));
+        let answer = api.put("/api/v1/accounts/four", &serde_json::json!({}));
         (answer.status < 300).then_some(()).ok_or_else(|| answer.text())
     });
     expect(&mut watch, "four");

@@ -107,8 +107,8 @@ fn a_change_that_does_not_concern_a_session_does_not_disturb_it() {
     reader.expect("bytes");
     idle.expect("started");
     other.change(&shared, 1, json!({"enabled": false}));
-    account.change(&shared, 1, json!({"sessions_max": 50}));
-    account.change(&shared, 2, json!({"sources": ["127.0.0.0/8"]}));
+    account.change(&shared, 1, json!({"max_sessions": 50}));
+    account.change(&shared, 2, json!({"allowed_networks": ["127.0.0.0/8"]}));
     let second = crate::rig::account::public(crate::rig::account::key(1));
     let first = account.spec["keys"][0].clone();
     account.change(&shared, 2, json!({"keys": [first, {"key": second}]}));
@@ -151,7 +151,7 @@ fn sessions_of_all_nodes_are_listed_on_each_and_closed_from_any() {
         .into_iter()
         .find(|session| session["node"] == "n2")
         .unwrap();
-    let close = format!("/api/v1/session/{}/close", of_second["id"].as_str().unwrap());
+    let close = format!("/api/v1/sessions/{}/close", of_second["id"].as_str().unwrap());
     shared.api(2).post(&close, &json!({})).ok();
     clients[1].within("ended", limits::ENFORCED);
     assert_eq!(account.sessions(&shared, 0).len(), 2);
@@ -173,7 +173,7 @@ fn sessions_of_all_nodes_are_listed_on_each_and_closed_from_any() {
 fn the_session_limit_of_an_account_holds_over_all_nodes() {
     let shared = shared();
     let mut account = Account::create(&shared);
-    account.change(&shared, 0, json!({"sessions_max": 2}));
+    account.change(&shared, 0, json!({"max_sessions": 2}));
     let mut clients: Vec<_> = [0, 1]
         .map(|at| Login::new(&shared, &account, at).talk("idle.py", json!({})))
         .into();
@@ -200,7 +200,7 @@ fn what_the_sessions_of_a_node_held_is_free_when_it_has_stopped_and_a_moment_aft
     // A session of an account that may have one, and a login elsewhere that finds no place.
     let begin = |at: usize| {
         let mut account = Account::create(&cluster);
-        account.change(&cluster, stays, json!({"sessions_max": 1}));
+        account.change(&cluster, stays, json!({"max_sessions": 1}));
         let mut client = Login::new(&cluster, &account, at).talk("idle.py", json!({}));
         client.expect("started");
         let other = Login::new(&cluster, &account, stays);

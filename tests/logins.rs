@@ -136,7 +136,7 @@ fn a_connection_is_closed_after_as_many_failed_tries_as_its_service_takes() {
     // Offered before the account's own.
     let wrong = format!("IdentityFile={}", key(1).display());
     for (most, comes_in) in [(1, false), (2, true)] {
-        service.change(&json!({"login_attempts_max": most}));
+        service.change(&json!({"max_login_attempts": most}));
         let done = process::run(service.login(&account, 0).sftp_with(&[&wrong], None), b"pwd\n");
         assert_eq!(done.status.success(), comes_in, "{most}: {}", done.said());
     }
@@ -144,14 +144,14 @@ fn a_connection_is_closed_after_as_many_failed_tries_as_its_service_takes() {
 
 /// A second service with limits of its own.
 fn service(cluster: &Cluster, name: &str, port: u16, limits: Value) {
-    let mut spec = cluster.api(0).get("/api/v1/service/sftp").ok().json()["spec"].clone();
+    let mut spec = cluster.api(0).get("/api/v1/services/sftp").ok().json()["spec"].clone();
     spec["port"] = json!(port);
     for (limit, value) in limits.as_object().unwrap() {
         spec[limit] = value.clone();
     }
     cluster
         .api(0)
-        .put(&format!("/api/v1/service/{name}?wait=enforced"), &spec)
+        .put(&format!("/api/v1/services/{name}?wait=enforced"), &spec)
         .enforced();
 }
 
@@ -159,7 +159,7 @@ fn service(cluster: &Cluster, name: &str, port: u16, limits: Value) {
 fn who_does_not_sign_in_within_the_grace_time_is_cut_off_even_while_sending() {
     let shared = shared();
     let port = SFTP_PORT + 120;
-    service(&shared, "grace", port, json!({"login_grace_seconds": 2}));
+    service(&shared, "grace", port, json!({"login_grace": "2s"}));
     let account = Account::create(&shared);
     for stage in ["before-version", "after-keys"] {
         let mut login = Login::new(&shared, &account, 1);
@@ -172,7 +172,7 @@ fn who_does_not_sign_in_within_the_grace_time_is_cut_off_even_while_sending() {
         assert!(after < 30.0, "{stage}: ended after {after} s");
     }
     // The grace time is for signing in, not for the session. A busy machine signs in within this one, too.
-    service(&shared, "grace", port, json!({"login_grace_seconds": 8}));
+    service(&shared, "grace", port, json!({"login_grace": "8s"}));
     let mut login = Login::new(&shared, &account, 1);
     login.server.set_port(port);
     let mut idle: Talk = login.talk("idle.py", json!({}));
@@ -180,33 +180,28 @@ fn who_does_not_sign_in_within_the_grace_time_is_cut_off_even_while_sending() {
     std::thread::sleep(Duration::from_secs(9));
     idle.say("list /");
     assert!(idle.expect("did")["error"].is_null());
-    shared.api(0).delete("/api/v1/service/grace?wait=enforced").enforced();
+    shared.api(0).delete("/api/v1/services/grace?wait=enforced").enforced();
 }
 
 #[test]
 fn a_session_without_a_byte_is_closed_after_the_idle_time() {
     let shared = shared();
     let port = SFTP_PORT + 121;
-    service(
-        &shared,
-        "idle",
-        port,
-        json!({"idle_seconds": 2, "keepalive_seconds": 0}),
-    );
+    service(&shared, "idle", port, json!({"idle": "2s", "keepalive": "0s"}));
     let account = Account::create(&shared);
     let mut login = Login::new(&shared, &account, 2);
     login.server.set_port(port);
     let mut idle = login.talk("idle.py", json!({}));
     idle.expect("started");
     idle.within("ended", limits::LINE);
-    shared.api(0).delete("/api/v1/service/idle?wait=enforced").enforced();
+    shared.api(0).delete("/api/v1/services/idle?wait=enforced").enforced();
 }
 
 #[test]
 fn a_client_that_stands_still_is_dropped_once_it_has_answered_no_keepalive_for_long() {
     let shared = shared();
     let port = SFTP_PORT + 122;
-    service(&shared, "alive", port, json!({"keepalive_seconds": 1}));
+    service(&shared, "alive", port, json!({"keepalive": "1s"}));
     let (frozen, answering) = (Account::create(&shared), Account::create(&shared));
     let [still, mut lives] = [&frozen, &answering].map(|account| {
         let mut login = Login::new(&shared, account, 0);
@@ -226,7 +221,7 @@ fn a_client_that_stands_still_is_dropped_once_it_has_answered_no_keepalive_for_l
     // The other was as silent, but for its answers.
     lives.say("list /");
     assert!(lives.expect("did")["error"].is_null());
-    shared.api(0).delete("/api/v1/service/alive?wait=enforced").enforced();
+    shared.api(0).delete("/api/v1/services/alive?wait=enforced").enforced();
 }
 
 #[test]

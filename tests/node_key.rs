@@ -95,7 +95,7 @@ fn a_sealed_node_starts_by_its_passphrase_alone_and_its_disk_gives_no_key_away()
     assert!(is_sealed(node));
     assert!(!planted.iter().any(|secret| holds(&disk(node), secret)));
 
-    refused(node, |_| {}, "--unlock-file");
+    refused(node, |_| {}, "--passphrase-file");
     refused(node, credential(&wrong), "not the passphrase");
     node.start_with(credential(&right));
     cluster.wait_ready(0);
@@ -114,7 +114,7 @@ fn a_sealed_node_starts_by_its_passphrase_alone_and_its_disk_gives_no_key_away()
 
     // From a file that the configuration names; not from one that others can read.
     let configured = |command: &mut Command| {
-        command.env("ARGOSY_UNLOCK_FILE", by_file);
+        command.env("ARGOSY_PASSPHRASE_FILE", by_file);
     };
     std::fs::set_permissions(&right, std::fs::Permissions::from_mode(0o640)).unwrap();
     refused(node, configured, "chmod 600");
@@ -140,7 +140,7 @@ fn nodes_can_be_made_with_their_keys_sealed() {
     let mut cluster = Cluster::empty();
     let first = passphrase(&cluster, "first", "one");
     // The configuration remembers the file: the start needs nothing more.
-    cluster.init_with(&["--unlock-file", first.to_str().unwrap()]);
+    cluster.init_with(&["--passphrase-file", first.to_str().unwrap()]);
     assert!(is_sealed(&cluster.nodes[0]));
 
     let second = passphrase(&cluster, "second", "two");
@@ -154,7 +154,7 @@ fn nodes_can_be_made_with_their_keys_sealed() {
     assert!(is_sealed(&node));
     refused(&node, credential(&first), "not the passphrase");
     node.start_with(|command| {
-        command.arg("--unlock-file").arg(&second);
+        command.arg("--passphrase-file").arg(&second);
     });
     cluster.nodes.push(node);
     cluster.wait_ready(1);

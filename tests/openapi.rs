@@ -33,7 +33,7 @@ fn the_admin_api_keeps_what_its_document_says() {
     let cluster = Cluster::start(1);
     let _account = Account::create(&cluster);
     let api = cluster.api(0);
-    api.put("/api/v1/group/partners", &json!({})).ok();
+    api.put("/api/v1/groups/partners", &json!({})).ok();
     let document = api.get("/api/v1/openapi.json").ok();
     assert_eq!(document.json()["openapi"], "3.1.0");
     let node = &cluster.nodes[0];

@@ -145,7 +145,7 @@ fn a_token_is_good_on_every_node_within_its_scope_until_it_is_deleted_or_over() 
     let web = Web::new(&shared, &service);
     web.account.plant_long("big", 64 << 20);
     std::fs::create_dir_all(web.account.home.join("in")).unwrap();
-    let up = web.token(0, &json!({"name": "up", "rights": "upload", "folder": "/in"}));
+    let up = web.token(0, &json!({"name": "up", "scope": "upload", "folder": "/in"}));
     let file = web.account.plant_outside(&shared, "sent", &noise(82, 300_000));
     let send = ["-H", &*up, "-T", file.to_str().unwrap()];
     assert_eq!(web.ask(1, &format!("{TREE}/in/sent"), &send).status, 201);
@@ -161,7 +161,7 @@ fn a_token_is_good_on_every_node_within_its_scope_until_it_is_deleted_or_over() 
     // One that is deleted, and one whose time is over, end on a third node what runs there.
     let big = format!("{TREE}/big");
     let back = shared.path("back-of-a-token");
-    let read = web.token(0, &json!({"name": "read", "rights": "read"}));
+    let read = web.token(0, &json!({"name": "read", "scope": "read"}));
     let mut running = web.slow_download(2, &read, &back);
     let deleted = web.program(0, &format!("{OWN}/tokens/read"), &["-X", "DELETE"]);
     assert_eq!(deleted.status, 204, "{deleted:?}");
@@ -260,7 +260,7 @@ fn a_key_that_was_added_on_the_page_lets_in_by_sftp_on_another_node() {
             .ok_or_else(|| "it does".to_owned())
     });
     // An administrator can keep the keys.
-    web.account.change(&shared, 0, json!({"fixed_credentials": ["keys"]}));
+    web.account.change(&shared, 0, json!({"locked_credentials": ["keys"]}));
     let refused = web.form(1, "/account/keys", &cookie, &[("key", &line)]);
     assert_eq!(refused.status, 403, "{refused:?}");
 }

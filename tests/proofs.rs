@@ -8,7 +8,7 @@ use crate::rig::{Account, Cluster, Login, Service, limits, process, shared};
 
 fn asking_for(cluster: &Cluster, proofs: &str) -> Account {
     let mut account = Account::create(cluster);
-    account.change(cluster, 0, json!({"proofs": proofs}));
+    account.change(cluster, 0, json!({"required_auth": proofs}));
     account
 }
 
@@ -127,7 +127,7 @@ fn a_session_ends_when_more_must_be_proven_than_it_has() {
     let mut account = Account::create(&shared);
     let mut idle = Login::new(&shared, &account, 0).talk("idle.py", json!({}));
     idle.expect("started");
-    account.change(&shared, 1, json!({"proofs": "password+key"}));
+    account.change(&shared, 1, json!({"required_auth": "password+key"}));
     idle.within("ended", limits::ENFORCED);
 }
 
@@ -282,7 +282,7 @@ fn a_password_that_must_be_changed_is_changed_on_the_users_terminal_before_anyth
 #[test]
 fn a_password_alone_that_must_be_changed_is_not_changed_where_a_key_must_be_proven_too() {
     let shared = shared();
-    let fields = json!({"password_must_change": true, "proofs": "password+key"});
+    let fields = json!({"password_must_change": true, "required_auth": "password+key"});
     let [mut alice, mut bob] = [(), ()].map(|()| Account::create(&shared));
     alice.change(&shared, 0, fields.clone());
     bob.change(&shared, 0, fields);
@@ -319,7 +319,7 @@ fn a_password_that_must_be_changed_is_changed_after_the_key_and_lets_in() {
     account.change(
         &shared,
         0,
-        json!({"password_must_change": true, "proofs": "password+key"}),
+        json!({"password_must_change": true, "required_auth": "password+key"}),
     );
     let login = Login::new(&shared, &account, 2);
     let (old, new) = (account.password.clone(), "another Sea-worthy 7 ships phrase".to_owned());

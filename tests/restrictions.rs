@@ -35,7 +35,7 @@ fn an_upload_over_the_limit_is_refused_while_it_is_written_and_nothing_is_publis
     let shared = shared();
     let mut account = Account::create(&shared);
     account.plant("old", &[7; 50_000]);
-    account.change(&shared, 0, json!({"restrictions": {"upload_bytes_max": 100_000}}));
+    account.change(&shared, 0, json!({"restrictions": {"max_upload_size": 100_000}}));
     for at in [0, 1, 2] {
         let mut client = talk(&shared, &account, at);
         check(&mut client, "put /fits 100000", None);
@@ -50,7 +50,7 @@ fn an_upload_over_the_limit_is_refused_while_it_is_written_and_nothing_is_publis
     assert!(!account.home.join("over").exists());
     // The limit holds for what runs already.
     let mut client = talk(&shared, &account, 0);
-    account.change(&shared, 1, json!({"restrictions": {"upload_bytes_max": 10}}));
+    account.change(&shared, 1, json!({"restrictions": {"max_upload_size": 10}}));
     check(&mut client, "put /small 11", Some("at most 10 bytes"));
     account.change(&shared, 1, json!({"restrictions": null}));
     check(&mut client, "put /small 200000", None);
@@ -134,7 +134,7 @@ fn a_banned_account_is_put_out_on_every_node_until_the_ban_is_lifted() {
     let shared = shared();
     let account = Account::create(&shared);
     let mut clients = [0, 1, 2].map(|at| talk(&shared, &account, at));
-    let path = format!("/api/v1/ban/of-{}", account.name);
+    let path = format!("/api/v1/bans/of-{}", account.name);
     let ban = json!({"account": account.name, "reason": "a test"});
     shared
         .api(0)
@@ -158,7 +158,7 @@ fn a_banned_network_is_put_out() {
     let mut client = banned.talk("carry.py", json!({}));
     client.expect("started");
     let mut other = talk(&shared, &account, 0);
-    let path = format!("/api/v1/ban/net-{}", account.name);
+    let path = format!("/api/v1/bans/net-{}", account.name);
     let ban = json!({"network": format!("{}/32", banned.from), "reason": "a test"});
     shared
         .api(0)
@@ -176,17 +176,17 @@ fn a_service_of_its_own_takes_its_accounts_and_members_only_and_limits_all() {
     let (named, stranger) = (Account::create(&shared), Account::create(&shared));
     let mut member = Account::create(&shared);
     for (group, spec) in [("sv-inner", json!({})), ("sv-outer", json!({"groups": ["sv-inner"]}))] {
-        let path = format!("/api/v1/group/{group}?wait=enforced&timeout=10s");
+        let path = format!("/api/v1/groups/{group}?wait=enforced&timeout=10s");
         shared.api(0).put(&path, &spec).enforced();
     }
     member.change(&shared, 0, json!({"groups": ["sv-outer"]}));
-    let present = shared.api(0).get("/api/v1/service/sftp").ok().json();
+    let present = shared.api(0).get("/api/v1/services/sftp").ok().json();
     let port = SFTP_PORT + 7;
     let spec = json!({
         "port": port, "host_keys": present["spec"]["host_keys"], "accounts": [named.name], "groups": ["sv-inner"],
-        "restrictions": {"upload_bytes_max": 1_000, "files_denied": ["*.exe"]},
+        "restrictions": {"max_upload_size": 1_000, "files_denied": ["*.exe"]},
     });
-    let path = "/api/v1/service/few?wait=enforced&timeout=10s";
+    let path = "/api/v1/services/few?wait=enforced&timeout=10s";
     shared.api(0).put(path, &spec).enforced();
     let login = |account: &Account| {
         let mut login = Login::new(&shared, account, 1);
@@ -211,7 +211,7 @@ fn a_service_of_its_own_takes_its_accounts_and_members_only_and_limits_all() {
     member.change(&shared, 0, json!({"groups": []}));
     of_member.within("ended", limits::ENFORCED);
     check(&mut of_named, "put /b 1", None);
-    shared.api(0).delete("/api/v1/service/few").ok();
+    shared.api(0).delete("/api/v1/services/few").ok();
 }
 
 #[test]
@@ -261,9 +261,9 @@ fn a_service_takes_no_more_sessions_and_connections_than_it_says() {
     let shared = shared();
     let [first, second] = [(), ()].map(|()| Account::create(&shared));
     for (limit, takes_other_addresses) in [
-        ("sessions_max", false),
-        ("connections_max", false),
-        ("connections_per_address_max", true),
+        ("max_sessions", false),
+        ("max_connections", false),
+        ("max_connections_per_address", true),
     ] {
         let service = Service::create(&shared, &json!({limit: 1}));
         let holder = service.login(&first, 0);

@@ -80,16 +80,20 @@ fn a_changed_password_ends_the_sessions_that_the_old_one_let_in_on_every_node() 
 fn a_source_network_that_is_taken_away_ends_the_sessions_from_it() {
     let shared = shared();
     let (mut account, mut clients) = three_sessions(&shared, true);
-    account.change(&shared, 0, json!({"sources": ["127.0.0.0/8"]}));
+    account.change(&shared, 0, json!({"allowed_networks": ["127.0.0.0/8"]}));
     all_stay(&mut clients, "a network that still holds");
-    account.change(&shared, 0, json!({"sources": ["10.1.0.0/16", "2001:db8::/32"]}));
+    account.change(
+        &shared,
+        0,
+        json!({"allowed_networks": ["10.1.0.0/16", "2001:db8::/32"]}),
+    );
     all_end(&mut clients, "a network that was taken away");
     assert!(
         !Login::new(&shared, &account, 1).works(),
         "an address outside of the networks signs in"
     );
     let here = Login::new(&shared, &account, 1);
-    account.change(&shared, 0, json!({"sources": [format!("{}/32", here.from)]}));
+    account.change(&shared, 0, json!({"allowed_networks": [format!("{}/32", here.from)]}));
     assert!(here.works());
     assert!(
         !Login::new(&shared, &account, 1).works(),

@@ -31,8 +31,8 @@ fn run_all(login: &Login, commands: &[Value]) -> Vec<(String, String, i64)> {
 fn forgetful(cluster: &Cluster, storage: &str) -> (Account, PathBuf) {
     let root = cluster.path(storage);
     std::fs::create_dir_all(&root).unwrap();
-    let spec = json!({"root": root, "durability": "relaxed", "reserve_bytes": 0, "keep_interrupted": false});
-    let path = format!("/api/v1/storage/{storage}?wait=enforced");
+    let spec = json!({"root": root, "durability": "relaxed", "reserve": 0, "keep_partial_uploads": false});
+    let path = format!("/api/v1/storages/{storage}?wait=enforced");
     cluster.api(0).put(&path, &spec).enforced();
     let mut account = Account::new(cluster);
     account.spec["home"] = json!({"storage": storage, "folder": "/"});

@@ -91,7 +91,7 @@ fn plant(cluster: &Cluster) -> (Planted, Account) {
     let pem = private_key(cluster);
     cluster
         .api(0)
-        .put("/api/v1/host-key/planted?wait=enforced", &json!({"private": pem}))
+        .put("/api/v1/host-keys/planted?wait=enforced", &json!({"private": pem}))
         .enforced();
     for line in pem.lines().filter(|line| !line.starts_with("-----")).skip(1) {
         planted.add("a line of a private host key", line);
@@ -99,14 +99,14 @@ fn plant(cluster: &Cluster) -> (Planted, Account) {
     cluster
         .api(0)
         .put(
-            "/api/v1/administrator/second",
+            "/api/v1/administrators/second",
             &json!({"role": "viewer", "password": "planted-PASSWORD-admin"}),
         )
         .ok();
     planted.add("an administrator's password", "planted-PASSWORD-admin");
     let made = cluster
         .api(0)
-        .put("/api/v1/api-token/second", &json!({"administrator": "second"}))
+        .put("/api/v1/api-tokens/second", &json!({"administrator": "second"}))
         .ok()
         .json();
     planted.add("an API token", made["secrets"][0]["secret"].as_str().unwrap());
@@ -118,7 +118,7 @@ fn plant(cluster: &Cluster) -> (Planted, Account) {
 /// Brings TLS keys with their certificates, in PEM and in a file with a password.
 fn plant_certificates(cluster: &Cluster, planted: &mut Planted) {
     let bring = |name: &str, spec: &Value| {
-        let path = format!("/api/v1/certificate/{name}?wait=enforced");
+        let path = format!("/api/v1/certificates/{name}?wait=enforced");
         cluster.api(1).put(&path, spec).enforced();
     };
     let names = vec!["files.example.org".to_owned()];
@@ -163,27 +163,27 @@ fn planted_secrets_are_nowhere_on_disk_in_logs_events_or_answers() {
     let mut answers = String::new();
     for at in [0, 1] {
         let api = cluster.api(at);
-        for kind in [
-            "account",
-            "administrator",
-            "api-token",
-            "service",
-            "host-key",
-            "certificate",
-            "authority",
-            "storage",
+        for route in [
+            "accounts",
+            "administrators",
+            "api-tokens",
+            "services",
+            "host-keys",
+            "certificates",
+            "authorities",
+            "storages",
             "settings",
-            "session",
+            "sessions",
             "status",
-            "node",
+            "nodes",
         ] {
-            answers += &api.get(&format!("/api/v1/{kind}")).ok().text();
+            answers += &api.get(&format!("/api/v1/{route}")).ok().text();
         }
         for path in [
             account.path(),
-            "/api/v1/host-key/planted".to_owned(),
-            "/api/v1/certificate/planted-pem".to_owned(),
-            "/api/v1/certificate/planted-file".to_owned(),
+            "/api/v1/host-keys/planted".to_owned(),
+            "/api/v1/certificates/planted-pem".to_owned(),
+            "/api/v1/certificates/planted-file".to_owned(),
             "/metrics".to_owned(),
         ] {
             answers += &api.get(&path).ok().text();

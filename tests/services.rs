@@ -14,7 +14,7 @@ fn opens(address: SocketAddr) -> bool {
 
 /// The service as it is, without what only reads show.
 fn spec(cluster: &Cluster, name: &str) -> Value {
-    cluster.api(0).get(&format!("/api/v1/service/{name}")).ok().json()["spec"].clone()
+    cluster.api(0).get(&format!("/api/v1/services/{name}")).ok().json()["spec"].clone()
 }
 
 /// The host keys that a port shows, as `algorithm base64`.
@@ -87,7 +87,7 @@ fn a_port_is_changed_on_every_node_while_transfers_run() {
     // A second service next to the first; then it goes, with its sessions.
     let mut second = spec(&cluster, "sftp");
     second["port"] = json!(new_port + 1);
-    let path = "/api/v1/service/second?wait=enforced";
+    let path = "/api/v1/services/second?wait=enforced";
     cluster.api(2).put(path, &second).enforced();
     let mut login = Login::new(&cluster, &account, 0);
     login.server = cluster.nodes[0].at(new_port + 1);
@@ -110,7 +110,7 @@ fn a_port_that_cannot_be_opened_is_reported_and_the_old_services_live() {
     second["port"] = json!(port);
     let answer = cluster
         .api(0)
-        .put("/api/v1/service/second?wait=enforced", &second)
+        .put("/api/v1/services/second?wait=enforced", &second)
         .ok()
         .json();
     assert_eq!(answer["enforced"]["n1"]["state"], "enforced", "{answer}");
@@ -118,7 +118,7 @@ fn a_port_that_cannot_be_opened_is_reported_and_the_old_services_live() {
     let reason = answer["enforced"]["n2"]["reason"].as_str().unwrap_or_default();
     assert!(reason.contains(&port.to_string()), "{answer}");
     assert!(Login::new(&cluster, &account, 1).works());
-    let set = ["service", "set", "second", "--sessions-max", "7", "--wait"];
+    let set = ["service", "set", "second", "--max-sessions", "7", "--wait"];
     let told = cluster.cli(0, &set, b"").refused();
     assert_eq!(told.status.code(), Some(6), "made, but not everywhere: {}", told.said());
     assert!(told.err.contains("n2") && !told.err.contains("n1"), "{}", told.err);
@@ -136,7 +136,7 @@ fn a_port_that_cannot_be_opened_is_reported_and_the_old_services_live() {
         }
     });
     // Two services on one port contradict each other.
-    cluster.api(0).put("/api/v1/service/third", &second).problem(&[422]);
+    cluster.api(0).put("/api/v1/services/third", &second).problem(&[422]);
 }
 
 #[test]
@@ -151,13 +151,13 @@ fn a_host_key_is_the_same_on_every_node_and_is_changed_while_transfers_run() {
     }
     let mut readers = readers(&cluster, &account);
     cluster.cli(2, &["host-key", "create", "fresh", "--wait"], b"").ok();
-    let made = cluster.api(0).get("/api/v1/host-key/fresh").ok().json();
+    let made = cluster.api(0).get("/api/v1/host-keys/fresh").ok().json();
     let public = made["spec"]["public"].as_str().unwrap().to_owned();
     let mut service = spec(&cluster, "sftp");
     service["host_keys"] = json!(["fresh"]);
     cluster
         .api(1)
-        .put("/api/v1/service/sftp?wait=enforced", &service)
+        .put("/api/v1/services/sftp?wait=enforced", &service)
         .enforced();
     for (at, node) in cluster.nodes.iter().enumerate() {
         assert_eq!(
@@ -170,7 +170,7 @@ fn a_host_key_is_the_same_on_every_node_and_is_changed_while_transfers_run() {
     }
     all_go_on(&mut readers, "a changed host key");
     // A key in use can't be removed, the old one can.
-    cluster.api(0).delete("/api/v1/host-key/fresh").problem(&[409]);
+    cluster.api(0).delete("/api/v1/host-keys/fresh").problem(&[409]);
     // What a partner has pinned stays across restarts.
     cluster.nodes[1].stop();
     cluster.nodes[1].start();
@@ -187,7 +187,7 @@ fn a_node_may_differ_from_the_others() {
     service["nodes"] = json!({"n2": {"port": other}});
     cluster
         .api(0)
-        .put("/api/v1/service/sftp?wait=enforced", &service)
+        .put("/api/v1/services/sftp?wait=enforced", &service)
         .enforced();
     assert!(opens(cluster.nodes[0].at(cluster::SFTP_PORT)));
     assert!(!opens(cluster.nodes[1].at(cluster::SFTP_PORT)));
@@ -195,7 +195,7 @@ fn a_node_may_differ_from_the_others() {
     service["nodes"] = json!({"n2": {"enabled": false}});
     cluster
         .api(1)
-        .put("/api/v1/service/sftp?wait=enforced", &service)
+        .put("/api/v1/services/sftp?wait=enforced", &service)
         .enforced();
     assert!(!opens(cluster.nodes[1].at(other)));
     assert!(opens(cluster.nodes[0].at(cluster::SFTP_PORT)));

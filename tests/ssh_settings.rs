@@ -58,14 +58,14 @@ fn host_keys(cluster: &Cluster) -> Vec<&'static str> {
         host_key(cluster, "of-rsa", "rsa-3072");
         host_key(cluster, "of-nist", "ecdsa-nistp256");
     });
-    let first = cluster.api(0).get("/api/v1/service/sftp").ok().json();
+    let first = cluster.api(0).get("/api/v1/services/sftp").ok().json();
     assert!(first["spec"]["host_keys"][0].is_string());
     vec!["of-rsa", "of-nist"]
 }
 
 /// The names of host keys: the cluster's own first, then the others.
 fn all_host_keys(cluster: &Cluster) -> Value {
-    let first = cluster.api(0).get("/api/v1/service/sftp").ok().json();
+    let first = cluster.api(0).get("/api/v1/services/sftp").ok().json();
     let mut all = first["spec"]["host_keys"].as_array().unwrap().clone();
     all.extend(host_keys(cluster).into_iter().map(Value::from));
     Value::from(all)
@@ -281,7 +281,7 @@ fn a_host_certificate_spares_clients_the_question_for_the_key() {
         keygen(&[&signer, &["-V", "-1d:+1d"][..], kind, &[key.to_str().unwrap()]].concat());
         std::fs::read_to_string(file("key-cert.pub")).unwrap()
     };
-    let path = "/api/v1/host-key/certified?wait=enforced&timeout=10s";
+    let path = "/api/v1/host-keys/certified?wait=enforced&timeout=10s";
     let put = |certificate: &str| {
         let spec = json!({"algorithm": "ed25519", "certificate": certificate});
         shared.api(1).put(path, &spec)
@@ -306,7 +306,7 @@ fn a_host_certificate_spares_clients_the_question_for_the_key() {
     }
     put(&sign(&["-h"], &login.server.ip().to_string())).enforced();
     strictly().ok();
-    let shown = shared.api(0).get("/api/v1/host-key/certified").ok().json();
+    let shown = shared.api(0).get("/api/v1/host-keys/certified").ok().json();
     assert_eq!(shown["spec"]["public"], public.as_str(), "the key stayed");
     put(&sign(&["-h"], "elsewhere.example.org")).enforced();
     strictly().refused();
@@ -357,7 +357,7 @@ fn a_host_key_gives_way_to_one_of_its_own_kind_and_no_client_that_was_told_is_sh
     keygen(&["-s", &authority, "-h", "-I", "nodes", "-n", &hosts.join(","), &key]);
     let certificate = std::fs::read_to_string(file("key-cert.pub")).unwrap();
     let spec = json!({"algorithm": "ed25519", "certificate": certificate});
-    let path = "/api/v1/host-key/incoming?wait=enforced&timeout=10s";
+    let path = "/api/v1/host-keys/incoming?wait=enforced&timeout=10s";
     shared.api(1).put(path, &spec).enforced();
     let authority = crate::rig::account::public(authority.as_ref());
     // By what they know.
@@ -405,14 +405,14 @@ fn keys_are_agreed_anew_when_the_service_or_the_client_says_so_and_no_byte_is_lo
     let content = noise(9, 24 << 20);
     let (up, down) = (account.plant_outside(&shared, "up", &content), shared.path("rekeyed"));
     let commands = format!("put {} /rekeyed\nget /rekeyed {}\n", up.display(), down.display());
-    let mut service = Service::create(&shared, &json!({"ssh": {"rekey_bytes": 1 << 20}}));
+    let mut service = Service::create(&shared, &json!({"ssh": {"rekey_size": 1 << 20}}));
     let by_service = agreements(&service.login(&account, 0), &commands, "RekeyLimit=default");
     assert!(by_service > 20, "{by_service}");
     assert!(std::fs::read(&down).unwrap() == content);
     service.change(&json!({"ssh": {}}));
     let once = agreements(&service.login(&account, 1), &commands, "RekeyLimit=default");
     assert_eq!(once, 1);
-    service.change(&json!({"ssh": {"rekey_seconds": 10}}));
+    service.change(&json!({"ssh": {"rekey_interval": "10s"}}));
     let by_time = agreements(&service.login(&account, 0), "!sleep 12\npwd\n", "RekeyLimit=default");
     assert_eq!(by_time, 2);
     service.change(&json!({"ssh": {}}));

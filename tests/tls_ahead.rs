@@ -48,9 +48,9 @@ fn every_node_tells_that_a_host_certificate_ends_soon_in_its_journal_and_its_met
     keygen(&signing.split(' ').collect::<Vec<_>>());
     let certificate = std::fs::read_to_string(file("key-cert.pub")).unwrap();
     let spec = json!({"certificate": certificate});
-    cluster.api(0).put("/api/v1/host-key/soon", &spec).ok();
+    cluster.api(0).put("/api/v1/host-keys/soon", &spec).ok();
     told_ahead(cluster, "host-certificate", "host_key");
-    cluster.api(0).delete("/api/v1/host-key/soon").ok();
+    cluster.api(0).delete("/api/v1/host-keys/soon").ok();
 }
 
 #[test]
@@ -58,12 +58,12 @@ fn every_node_tells_that_a_certificate_ends_soon_in_its_journal_and_its_metrics(
     let shared = shared();
     let cluster = &*shared;
     let spec = json!({"self_signed": {"names": ["soon.example"], "days": 5}});
-    cluster.api(0).put("/api/v1/certificate/soon", &spec).ok();
+    cluster.api(0).put("/api/v1/certificates/soon", &spec).ok();
     told_ahead(cluster, "certificate", "certificate");
     let listed = cluster.cli(1, &["certificate", "list"], b"").ok().out;
     let row = listed.lines().find(|line| line.starts_with("soon ")).unwrap();
     assert!(row.contains("soon.example") && row.contains(" UTC  4 "), "{listed}");
-    cluster.api(0).delete("/api/v1/certificate/soon").ok();
+    cluster.api(0).delete("/api/v1/certificates/soon").ok();
 }
 
 #[test]
@@ -84,7 +84,7 @@ fn a_certificate_is_imported_with_its_secrets_from_standard_input() {
     let legacy = import(&old, b"secret\n").refused();
     assert!(legacy.said().contains("openssl pkcs12 -legacy"), "{}", legacy.said());
     import(&new, b"secret\n").ok();
-    let shown = cluster.api(2).get("/api/v1/certificate/packed").ok().json();
+    let shown = cluster.api(2).get("/api/v1/certificates/packed").ok().json();
     assert_eq!(shown["spec"]["names"], json!(["dns:ftp.example.org"]));
     assert!(!shown.to_string().contains("PRIVATE"), "{shown}");
 
@@ -106,17 +106,17 @@ fn after_a_member_was_removed_the_keys_of_certificates_are_sealed_anew_and_still
     let _among = among_others();
     let cluster = Cluster::start(3);
     let spec = json!({"self_signed": {"names": ["ftp.example.org"]}});
-    cluster.api(0).put("/api/v1/certificate/main", &spec).ok();
-    let revision = || cluster.api(0).get("/api/v1/certificate/main").ok().json()["revision"].clone();
+    cluster.api(0).put("/api/v1/certificates/main", &spec).ok();
+    let revision = || cluster.api(0).get("/api/v1/certificates/main").ok().json()["revision"].clone();
     let before = revision();
     let api = cluster.api(0).with_limit(Duration::from_secs(30));
-    api.delete("/api/v1/node/n3").ok();
+    api.delete("/api/v1/nodes/n3").ok();
     eventually("a certificate that is sealed anew", Duration::from_secs(30), || {
         let now = revision();
         (now != before).then_some(()).ok_or(format!("it is at revision {now}"))
     });
     let spec = json!({"kind": "ftps-implicit", "port": 25_990, "tls": {"certificates": ["main"]}});
-    let path = "/api/v1/service/after?wait=enforced&timeout=10s";
+    let path = "/api/v1/services/after?wait=enforced&timeout=10s";
     cluster.api(0).put(path, &spec).enforced();
     for node in &cluster.nodes[..2] {
         let address = SocketAddr::new(node.address.into(), 25_990);

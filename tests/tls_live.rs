@@ -17,7 +17,7 @@ use crate::rig::{Account, Cluster, Service, address, process, shared};
 
 /// Asks node `at` for a new certificate, waits until every node enforces it, and gives its fingerprint.
 pub fn renew(cluster: &Cluster, at: usize, name: &str) -> String {
-    let path = format!("/api/v1/certificate/{name}");
+    let path = format!("/api/v1/certificates/{name}");
     let spec = json!({"self_signed": {"names": [ASKED_FOR], "days": 30}});
     cluster
         .api(at)
@@ -58,9 +58,8 @@ fn a_certificate_that_one_node_was_told_is_revoked_lets_nobody_in_anywhere_nor_r
 fn revokes(cluster: &Cluster, kind: &str, greeting: &str) {
     let certifier = Certifier::new("Partners");
     let (good, bad) = (certifier.certify("good", 11), certifier.certify("bad", 12));
-    let path = "/api/v1/authority/partners-revoking?wait=enforced&timeout=10s";
-    let authority =
-        |lists: Value| json!({"kind": "tls-client", "certificates": [certifier.pem()], "revocation_lists": lists});
+    let path = "/api/v1/authorities/partners-revoking?wait=enforced&timeout=10s";
+    let authority = |lists: Value| json!({"kind": "tls-client", "certificates": [certifier.pem()], "crls": lists});
     cluster.api(0).put(path, &authority(json!([]))).enforced();
     let tls = json!({"certificates": ["revoking"], "client_certificates": "required",
         "authorities": ["partners-revoking"]});
@@ -90,7 +89,7 @@ fn revokes(cluster: &Cluster, kind: &str, greeting: &str) {
         refused(&Visitor::certified(&bad).of(kind), *address, "CertificateRevoked");
     }
     drop(service);
-    cluster.api(0).delete("/api/v1/authority/partners-revoking").ok();
+    cluster.api(0).delete("/api/v1/authorities/partners-revoking").ok();
 }
 
 #[test]
@@ -101,9 +100,8 @@ fn a_revoked_certificate_ends_what_its_client_has_open_over_https_and_nothing_of
     renew(cluster, 0, "keeping");
     let certifier = Certifier::new("Partners");
     let (good, bad) = (certifier.certify("good", 51), certifier.certify("bad", 52));
-    let path = "/api/v1/authority/partners-keeping?wait=enforced&timeout=10s";
-    let authority =
-        |lists: Value| json!({"kind": "tls-client", "certificates": [certifier.pem()], "revocation_lists": lists});
+    let path = "/api/v1/authorities/partners-keeping?wait=enforced&timeout=10s";
+    let authority = |lists: Value| json!({"kind": "tls-client", "certificates": [certifier.pem()], "crls": lists});
     cluster.api(0).put(path, &authority(json!([]))).enforced();
     let tls =
         json!({"certificates": ["keeping"], "client_certificates": "required", "authorities": ["partners-keeping"]});
@@ -147,7 +145,7 @@ fn a_revoked_certificate_ends_what_its_client_has_open_over_https_and_nothing_of
     slow.read_exact(&mut rest).unwrap();
     assert!(rest == long, "other bytes arrived");
     drop(service);
-    cluster.api(0).delete("/api/v1/authority/partners-keeping").ok();
+    cluster.api(0).delete("/api/v1/authorities/partners-keeping").ok();
 }
 
 #[test]
@@ -156,8 +154,8 @@ fn who_came_over_https_before_a_certificate_was_required_begins_no_session_after
     let cluster = &*shared;
     renew(cluster, 0, "demanding");
     let certifier = Certifier::new("Partners");
-    let spec = json!({"kind": "tls-client", "certificates": [certifier.pem()], "revocation_lists": []});
-    let path = "/api/v1/authority/partners-demanding?wait=enforced&timeout=10s";
+    let spec = json!({"kind": "tls-client", "certificates": [certifier.pem()], "crls": []});
+    let path = "/api/v1/authorities/partners-demanding?wait=enforced&timeout=10s";
     cluster.api(0).put(path, &spec).enforced();
     let mut service = service(cluster, "https", &json!({"certificates": ["demanding"]}));
     let server = addresses(cluster, &service)[1];
@@ -184,7 +182,7 @@ fn who_came_over_https_before_a_certificate_was_required_begins_no_session_after
     let said = String::from_utf8_lossy(&said);
     assert!(said.is_empty() || said.starts_with("HTTP/1.1 401 "), "{said}");
     drop(service);
-    cluster.api(0).delete("/api/v1/authority/partners-demanding").ok();
+    cluster.api(0).delete("/api/v1/authorities/partners-demanding").ok();
 }
 
 /// Asks for the account's file `long`, and reads the head of the answer.
@@ -215,8 +213,8 @@ fn client_certificates_can_be_asked_for_live_and_let_an_account_in_without_a_pas
 fn asks(cluster: &Cluster, kind: &str, scheme: &str, top: &str) {
     let certifier = Certifier::new("Partners");
     let certified = certifier.certify("partner", 21);
-    let spec = json!({"kind": "tls-client", "certificates": [certifier.pem()], "revocation_lists": []});
-    let path = "/api/v1/authority/partners-asking?wait=enforced&timeout=10s";
+    let spec = json!({"kind": "tls-client", "certificates": [certifier.pem()], "crls": []});
+    let path = "/api/v1/authorities/partners-asking?wait=enforced&timeout=10s";
     cluster.api(1).put(path, &spec).enforced();
     let mut service = service(cluster, kind, &json!({"certificates": ["asking"]}));
     let nodes = addresses(cluster, &service);
@@ -254,13 +252,13 @@ fn asks(cluster: &Cluster, kind: &str, scheme: &str, top: &str) {
         fetch(*address, false).refused();
     }
     let lists = json!({"kind": "tls-client", "certificates": [certifier.pem()],
-        "revocation_lists": [certifier.revoke(1, &[&certified])]});
+        "crls": [certifier.revoke(1, &[&certified])]});
     cluster.api(2).put(path, &lists).enforced();
     for address in &nodes {
         fetch(*address, true).refused();
     }
     drop(service);
-    cluster.api(0).delete("/api/v1/authority/partners-asking").ok();
+    cluster.api(0).delete("/api/v1/authorities/partners-asking").ok();
 }
 
 /// What makes curl show a certificate, whose files come into `folder`.
@@ -290,9 +288,8 @@ fn a_cookie_opens_nothing_without_the_certificate_that_it_began_with() {
     renew(cluster, 0, "baking");
     let certifier = Certifier::new("Partners");
     let (own, foreign) = (certifier.certify("own", 41), certifier.certify("foreign", 42));
-    let path = "/api/v1/authority/partners-baking?wait=enforced&timeout=10s";
-    let authority =
-        |lists: Value| json!({"kind": "tls-client", "certificates": [certifier.pem()], "revocation_lists": lists});
+    let path = "/api/v1/authorities/partners-baking?wait=enforced&timeout=10s";
+    let authority = |lists: Value| json!({"kind": "tls-client", "certificates": [certifier.pem()], "crls": lists});
     cluster.api(0).put(path, &authority(json!([]))).enforced();
     let tls =
         json!({"certificates": ["baking"], "client_certificates": "optional", "authorities": ["partners-baking"]});
@@ -340,5 +337,5 @@ fn a_cookie_opens_nothing_without_the_certificate_that_it_began_with() {
         );
     }
     drop(service);
-    cluster.api(0).delete("/api/v1/authority/partners-baking").ok();
+    cluster.api(0).delete("/api/v1/authorities/partners-baking").ok();
 }

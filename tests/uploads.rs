@@ -185,7 +185,7 @@ fn a_full_disk_refuses_the_upload_with_the_reason_and_everything_else_goes_on() 
     let small = Tmpfs::mount(cluster.path("small"), "size=8m");
     cluster.storage("small", "strict");
     let mut account = Account::create(&cluster);
-    let mounts = json!([{"at": "/small", "storage": "small", "folder": "/", "grants": [{"allow": ["all"]}]}]);
+    let mounts = json!([{"path": "/small", "storage": "small", "folder": "/", "grants": [{"allow": ["all"]}]}]);
     account.change(&cluster, 0, json!({"mounts": mounts}));
     let login = Login::new(&cluster, &account, 0);
     let large = account.plant_outside(&cluster, "large", &noise(10, 16 << 20));
@@ -222,7 +222,7 @@ fn uploads_are_refused_below_the_reserve_and_folders_without_inodes_say_so() {
     let few = Tmpfs::mount(cluster.path("few"), "size=64m,nr_inodes=40");
     cluster.storage("few", "relaxed");
     let mut account = Account::create(&cluster);
-    let mounts = json!([{"at": "/few", "storage": "few", "folder": "/", "grants": [{"allow": ["all"]}]}]);
+    let mounts = json!([{"path": "/few", "storage": "few", "folder": "/", "grants": [{"allow": ["all"]}]}]);
     account.change(&cluster, 0, json!({"mounts": mounts}));
     let login = Login::new(&cluster, &account, 0);
     let folders: String = (0..60).map(|number| format!("mkdir /few/d{number}\n")).collect();
@@ -233,10 +233,10 @@ fn uploads_are_refused_below_the_reserve_and_folders_without_inodes_say_so() {
         let _ = std::fs::remove_dir(few.0.join(format!("d{number}")));
     }
     login.sftp("put /etc/hostname /few/one").ok();
-    let spec = json!({"root": few.0, "durability": "relaxed", "reserve_bytes": 1_u64 << 40});
+    let spec = json!({"root": few.0, "durability": "relaxed", "reserve": 1_u64 << 40});
     cluster
         .api(0)
-        .put("/api/v1/storage/few?wait=enforced", &spec)
+        .put("/api/v1/storages/few?wait=enforced", &spec)
         .enforced();
     login.sftp("put /etc/hostname /few/two").refused();
     login.sftp("get /few/one /dev/null").ok();
@@ -260,10 +260,10 @@ fn an_upload_beside_the_nodes_own_data_ends_at_the_reserve_and_changes_go_on() {
         space.f_bavail * space.f_frsize
     };
     let reserve = free() - FOR_UPLOADS;
-    let spec = json!({"root": cluster.path("files"), "durability": "relaxed", "reserve_bytes": reserve});
+    let spec = json!({"root": cluster.path("files"), "durability": "relaxed", "reserve": reserve});
     cluster
         .api(0)
-        .put("/api/v1/storage/files?wait=enforced", &spec)
+        .put("/api/v1/storages/files?wait=enforced", &spec)
         .enforced();
 
     let login = Login::new(&cluster, &account, 0);
@@ -273,7 +273,7 @@ fn an_upload_beside_the_nodes_own_data_ends_at_the_reserve_and_changes_go_on() {
     assert!(ended["ended"].as_str().unwrap().contains("no room"), "{ended}");
     let left = free();
     assert!(left > reserve / 2, "{left} bytes are left of a reserve of {reserve}");
-    let changed = account.change(&cluster, 0, json!({"sessions_max": 5}));
+    let changed = account.change(&cluster, 0, json!({"max_sessions": 5}));
     assert_eq!(changed.status, 200);
     assert!(!account.home.join("endless").exists(), "half a file was published");
     login.sftp("get /endless /dev/null").refused();

@@ -7,7 +7,7 @@
 use std::borrow::Cow;
 
 use super::{Access, Seat};
-use crate::catalog::{Mount, Reach};
+use crate::catalog::{GrantScope, Mount};
 use crate::path::VirtualPath;
 
 /// A path, and how the names in it are compared.
@@ -27,24 +27,24 @@ impl<'a> Asked<'a> {
     }
 
     /// Whether a grant of this reach, which `denies` or allows, speaks of the path.
-    pub(super) fn is_met_by(&self, reach: &Reach, denies: bool) -> bool {
+    pub(super) fn is_met_by(&self, reach: &GrantScope, denies: bool) -> bool {
         match reach {
-            Reach::Below(granted) => reach.holds_at(&self.as_in(granted)),
-            Reach::Matching(pattern) if self.ignores_case() => {
+            GrantScope::Below(granted) => reach.holds_at(&self.as_in(granted)),
+            GrantScope::Matching(pattern) if self.case_insensitive() => {
                 pattern.matches_folded(self.path.folded().as_bytes(), denies)
             }
-            Reach::Matching(_) => reach.holds_at(self.path),
+            GrantScope::Matching(_) => reach.holds_at(self.path),
         }
     }
 
     /// Whether names that differ in case alone are one.
-    pub(super) fn ignores_case(&self) -> bool {
+    pub(super) fn case_insensitive(&self) -> bool {
         self.ignoring_below.is_some()
     }
 
     /// How every path below it begins, as patterns are asked about it.
     pub(super) fn below(&self) -> Vec<u8> {
-        let mut prefix = match self.ignores_case() {
+        let mut prefix = match self.case_insensitive() {
             true => self.path.folded().as_bytes().to_vec(),
             false => self.path.as_bytes().to_vec(),
         };
@@ -65,27 +65,28 @@ impl Access {
         };
         // Looked up once for each decision, and nothing more is done where case counts.
         let seat = self.seat_above(path);
-        let Some(ignoring) = seat.filter(|seat| self.ignores_case(seat.mount)) else {
+        let Some(ignoring) = seat.filter(|seat| self.case_insensitive(seat.mount)) else {
             return (seat, asked);
         };
         if self.misspells_mount(ignoring, path) {
             return (None, asked);
         }
-        asked.ignoring_below = Some(&ignoring.mount.at);
+        asked.ignoring_below = Some(&ignoring.mount.path);
         (seat, asked)
     }
 
     /// Whether the storage of a mount ignores case, by its setting or as this node has found.
-    fn ignores_case(&self, mount: &Mount) -> bool {
-        let storage = self.view.storages.get(&mount.storage);
+    fn case_insensitive(&self, mount: &Mount) -> bool {
+        let storage = self.view.storages.get(mount.storage.name());
         storage.is_some_and(|storage| {
             let found = self.found_ignoring.as_ref();
-            storage.spec.ignores_case || found.is_some_and(|found| found.get(&storage.name) == Some(&storage.spec.root))
+            storage.spec.case_insensitive
+                || found.is_some_and(|found| found.get(&storage.name) == Some(&storage.spec.root))
         })
     }
 
     fn misspells_mount(&self, seat: Seat<'_>, path: &VirtualPath) -> bool {
-        let mut others = self.mounts().filter(|mount| mount.at != seat.mount.at);
-        others.any(|mount| mount.at.is_within(&seat.mount.at) && path.spelled_as(&mount.at).is_some())
+        let mut others = self.mounts().filter(|mount| mount.path != seat.mount.path);
+        others.any(|mount| mount.path.is_within(&seat.mount.path) && path.spelled_as(&mount.path).is_some())
     }
 }

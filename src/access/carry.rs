@@ -5,7 +5,7 @@
 use std::cell::LazyCell;
 
 use super::Access;
-use crate::catalog::{Pattern, Reach, Restrictions};
+use crate::catalog::{GrantScope, Pattern, Restrictions};
 use crate::ids::Name;
 use crate::path::{VirtualPath, folded};
 
@@ -19,14 +19,18 @@ impl Access {
     /// Whether any pattern has a say in what the account may do at `service`: then each name costs its matches.
     pub fn goes_by_patterns(&self, service: &Name) -> bool {
         let mut limits = self.restrictions(service);
-        self.grants().any(|grant| matches!(grant.reach, Reach::Matching(_)))
+        self.grants()
+            .any(|grant| matches!(grant.reach, GrantScope::Matching(_)))
             || limits.any(|limits| !limits.files_denied.is_empty() || !limits.files_allowed.is_empty())
     }
 
     /// The most bytes of one uploaded file.
-    pub fn upload_bytes_max(&self, service: &Name) -> Option<u64> {
+    pub fn max_upload_size(&self, service: &Name) -> Option<u64> {
         let limits = self.restrictions(service);
-        limits.filter_map(|limits| limits.upload_bytes_max).min()
+        limits
+            .filter_map(|limits| limits.max_upload_size)
+            .min()
+            .map(|size| size.0)
     }
 
     /// Whether a file of the name of `path` may be uploaded, downloaded or renamed to; else why not, as a clause.
@@ -35,7 +39,7 @@ impl Access {
         // Asked only where there are patterns.
         let any_case = LazyCell::new(|| {
             let (_, asked) = self.locate(path);
-            asked.ignores_case().then(|| folded(name))
+            asked.case_insensitive().then(|| folded(name))
         });
         let matches = |pattern: &Pattern, denies: bool| match &*any_case {
             Some(name) => pattern.matches_folded(name, denies),

@@ -20,7 +20,7 @@
 
 use super::limits::{MOVE_DEPTH, MOVE_PATTERNS_MAX};
 use super::{Access, Asked, Decision, Grant, Seat, UNNAMED, Whose};
-use crate::catalog::{Operation, Operations, Reach};
+use crate::catalog::{GrantScope, Operation, Operations};
 use crate::path::VirtualPath;
 
 /// Whether nothing that is denied below the folder `from`, or below `to`, is freed by moving the one to the other.
@@ -29,7 +29,7 @@ pub fn may_move_folder(access: &Access, from: &VirtualPath, to: &VirtualPath) ->
         return false;
     };
     let ends = [begin, end];
-    if ends[0].ignores_case() != ends[1].ignores_case() {
+    if ends[0].case_insensitive() != ends[1].case_insensitive() {
         return false;
     }
     let mut patterns = 0;
@@ -38,15 +38,15 @@ pub fn may_move_folder(access: &Access, from: &VirtualPath, to: &VirtualPath) ->
             return false;
         }
         let pattern = match &grant.reach {
-            Reach::Below(guarded) => return ends.iter().any(|end| strictly_below(guarded, &end.as_in(guarded))),
-            Reach::Matching(pattern) => pattern,
+            GrantScope::Below(guarded) => return ends.iter().any(|end| strictly_below(guarded, &end.as_in(guarded))),
+            GrantScope::Matching(pattern) => pattern,
         };
         patterns += 1;
         if patterns > MOVE_PATTERNS_MAX {
             return true;
         }
         let begun = ends.map(|end| end.below());
-        let Some([one, other]) = pattern.continued([&begun[0], &begun[1]], ends[0].ignores_case()) else {
+        let Some([one, other]) = pattern.continued([&begun[0], &begun[1]], ends[0].case_insensitive()) else {
             return true;
         };
         if one.is_none() && other.is_none() {
@@ -77,7 +77,7 @@ impl Access {
     fn keeps_silence(&self, from: &VirtualPath, to: &VirtualPath) -> bool {
         let allows = |operation, path: &VirtualPath| self.decide(operation, path) == Decision::Allow;
         let by_pattern =
-            |grant: &Grant| grant.allow.contains(Operation::Rename) && matches!(grant.reach, Reach::Matching(_));
+            |grant: &Grant| grant.allow.contains(Operation::Rename) && matches!(grant.reach, GrantScope::Matching(_));
         let (mut one, mut other) = (from.clone(), to.clone());
         !self.grants().any(by_pattern)
             || (0..MOVE_DEPTH).all(|_| {
@@ -97,11 +97,13 @@ impl Access {
         self.own_grants(seat)
             .filter(|grant| operations.iter().any(|operation| grant.allow.contains(operation)))
             .any(|grant| match &grant.reach {
-                Reach::Below(granted) => {
+                GrantScope::Below(granted) => {
                     let path = end.as_in(granted);
                     granted.is_within(&path) || path.is_within(granted)
                 }
-                Reach::Matching(pattern) => pattern.continued([&end.below()], end.ignores_case()) != Some([None]),
+                GrantScope::Matching(pattern) => {
+                    pattern.continued([&end.below()], end.case_insensitive()) != Some([None])
+                }
             })
     }
 }

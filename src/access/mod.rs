@@ -42,7 +42,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::catalog::{AccessRole, Account, Grant, Group, Mount, Object, Operation, Reach, TokenScope, View, inherit};
+use crate::catalog::{Account, Grant, GrantScope, Group, Mount, Object, Operation, Role, TokenScope, View, inherit};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 use crate::path::VirtualPath;
@@ -80,8 +80,8 @@ pub struct Access {
     view: Arc<View>,
     account: Arc<Object<Account>>,
     groups: Vec<Arc<Object<Group>>>,
-    roles: Vec<Arc<Object<AccessRole>>>,
-    group_roles: Vec<Arc<Object<AccessRole>>>,
+    roles: Vec<Arc<Object<Role>>>,
+    group_roles: Vec<Arc<Object<Role>>>,
     whole: bool,
     /// What the token that is used may be used for; `None`: no token is.
     scope: Option<TokenScope>,
@@ -90,7 +90,7 @@ pub struct Access {
 }
 
 /// Storages that were found to ignore case though their settings do not say so, with the roots that they had.
-pub type FoundIgnoring = BTreeMap<Name, Vec<u8>>;
+pub type FoundIgnoring = BTreeMap<Name, String>;
 
 /// A mount as an account has it.
 #[derive(Clone, Copy)]
@@ -224,7 +224,7 @@ impl Access {
         may_in(folder)
             || self
                 .mounts()
-                .any(|mount| mount.at.is_within(folder) && may_in(&mount.at))
+                .any(|mount| mount.path.is_within(folder) && may_in(&mount.path))
             || self
                 .scope
                 .as_ref()
@@ -232,8 +232,8 @@ impl Access {
             || self.grants().any(|grant| {
                 grant.allow.contains(operation)
                     && match &grant.reach {
-                        Reach::Below(granted) => lies_in(granted) && may_in(granted),
-                        Reach::Matching(_) => self.whole,
+                        GrantScope::Below(granted) => lies_in(granted) && may_in(granted),
+                        GrantScope::Matching(_) => self.whole,
                     }
             })
     }
@@ -253,9 +253,9 @@ impl Access {
     /// The seat whose place is the longest above `path`, byte for byte.
     fn seat_above(&self, path: &VirtualPath) -> Option<Seat<'_>> {
         let mut best: Option<Seat<'_>> = None;
-        for seat in self.seats().filter(|seat| path.is_within(&seat.mount.at)) {
-            let length = seat.mount.at.as_bytes().len();
-            if best.is_none_or(|best| best.mount.at.as_bytes().len() < length) {
+        for seat in self.seats().filter(|seat| path.is_within(&seat.mount.path)) {
+            let length = seat.mount.path.as_bytes().len();
+            if best.is_none_or(|best| best.mount.path.as_bytes().len() < length) {
                 best = Some(seat);
             }
         }
@@ -303,7 +303,7 @@ impl Access {
 
 /// Whether two mounts put the same folder at the same place.
 fn same(one: &Mount, other: &Mount) -> bool {
-    one.at == other.at && one.storage == other.storage && one.folder == other.folder
+    one.path == other.path && one.storage == other.storage && one.folder == other.folder
 }
 
 /// What one tier says: a denial, else an allowance, else nothing.

@@ -4,11 +4,11 @@ use std::ops::Deref;
 use serde_json::Value;
 
 use super::*;
-use crate::admin::shapes::{self, Border};
+use crate::admin::dto::{self, ParseContext};
 use crate::admin::testing::Node;
 use crate::catalog::limits::INHERITED_MAX;
 use crate::catalog::testing::object;
-use crate::catalog::{Kind, ObjectKey, Operations, Reach, Restrictions, Service, Spec, TokenRights};
+use crate::catalog::{GrantScope, Kind, ObjectKey, Operations, Restrictions, Service, Spec, TokenRights};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 
@@ -27,12 +27,12 @@ fn view(objects: &Value) -> Arc<View> {
     for row in objects.as_array().unwrap() {
         let text = |field: &str| row[field].as_str().unwrap().to_owned();
         let key = ObjectKey {
-            kind: Kind::from_word(&text("kind")).unwrap(),
+            kind: Kind::parse(&text("kind")).unwrap(),
             name: name(&text("name")),
         };
         let empty = View::default();
-        let border = Border::new(&empty, &*node.cluster, UnixMillis(0));
-        let built = shapes::build(&key, row["spec"].clone(), "spec", &border).unwrap();
+        let border = ParseContext::new(&empty, &*node.cluster, UnixMillis(0));
+        let built = dto::build(&key, row["spec"].clone(), "spec", &border).unwrap();
         match built.spec {
             Spec::Account(spec) => {
                 view.accounts.insert(key.name, object(&text("name"), spec));
@@ -76,7 +76,7 @@ fn the_access_matrix_holds() {
         let allowed = Operation::ALL
             .into_iter()
             .filter(|operation| access.decide(*operation, &path(at)) == Decision::Allow);
-        let allowed: BTreeSet<&str> = allowed.map(Operation::word).collect();
+        let allowed: BTreeSet<&str> = allowed.map(Operation::as_str).collect();
         assert_eq!(allowed, expected, "{account} at {at}");
     }
 }
@@ -88,14 +88,14 @@ fn a_mount_in_a_mount_silence_and_the_longest_place_are_as_documented() {
     let view = view(&serde_json::json!([{"kind": "account", "name": "alice", "spec": {
         "home": {"storage": "files"},
         "mounts": [
-            {"at": "/shared", "storage": "files", "folder": "/s", "grants": [
+            {"path": "/shared", "storage": "files", "folder": "/s", "grants": [
                 {"allow": ["read", "list"]},
                 {"path": "/shared/in", "allow": ["write", "delete"], "deny": ["read"]}]},
-            {"at": "/closed", "storage": "files", "folder": "/c"},
-            {"at": "/shared/deep", "storage": "files", "folder": "/d", "grants": []},
+            {"path": "/closed", "storage": "files", "folder": "/c"},
+            {"path": "/shared/deep", "storage": "files", "folder": "/d", "grants": []},
         ]}},
         {"kind": "account", "name": "homeless", "spec": {
-            "mounts": [{"at": "/shared", "storage": "files", "folder": "/s", "grants": [{"allow": ["read"]}]}]}}]));
+            "mounts": [{"path": "/shared", "storage": "files", "folder": "/s", "grants": [{"allow": ["read"]}]}]}}]));
     let alice = access(&view, "alice");
     for (operation, at, decision) in [
         (Read, "/", Allow),
@@ -146,7 +146,7 @@ fn what_may_be_done_somewhere_in_a_folder_is_told_without_its_names() {
             "member",
             none(),
             none(),
-            serde_json::json!([{"at": "/team/box", "storage": "files", "folder": "/b", "grants": [{"allow": ["write"]}]}])
+            serde_json::json!([{"path": "/team/box", "storage": "files", "folder": "/b", "grants": [{"allow": ["write"]}]}])
         ),
         account(
             "named",
@@ -187,7 +187,7 @@ fn who_would_inherit_from_too_many_may_do_nothing() {
                 .insert(name.clone(), object(name.as_str(), Group::default()));
         }
         let mut account = view_account();
-        account.groups = names;
+        account.groups = names.into_iter().map(Into::into).collect();
         view.accounts.insert(name("alice"), object("alice", account));
         Arc::new(view.clone())
     };
@@ -200,8 +200,8 @@ fn who_would_inherit_from_too_many_may_do_nothing() {
 fn view_account() -> Account {
     Account {
         home: Some(Mount {
-            at: VirtualPath::root(),
-            storage: name("files"),
+            path: VirtualPath::root(),
+            storage: name("files").into(),
             folder: VirtualPath::root(),
             grants: None,
         }),
@@ -215,13 +215,13 @@ fn a_circle_of_groups_ends() {
     let mut view = View::default();
     for (group, of) in [("a", "b"), ("b", "a")] {
         let spec = Group {
-            groups: vec![name(of)],
+            groups: vec![name(of).into()],
             ..Group::default()
         };
         view.groups.insert(name(group), object(group, spec));
     }
     let mut account = view_account();
-    account.groups = vec![name("a")];
+    account.groups = vec![name("a").into()];
     view.accounts.insert(name("alice"), object("alice", account));
     let access = access(&Arc::new(view), "alice");
     assert_eq!(access.decide(Operation::Read, &path("/a")), Decision::Allow);
@@ -261,7 +261,7 @@ fn a_folder_moves_only_where_what_is_denied_below_it_stays_denied() {
     check(stronger.clone(), "/in/a", "/free/a", false);
     check(stronger, "/in/a", "/out/a", true);
     // A mount's pattern ends with the mount.
-    let mounts = serde_json::json!({"home": home, "mounts": [{"at": "/box", "storage": "files", "folder": "/b",
+    let mounts = serde_json::json!({"home": home, "mounts": [{"path": "/box", "storage": "files", "folder": "/b",
         "grants": [{"allow": ["all"]}, {"glob": "/**/*.exe", "deny": ["read"]}]}]});
     check(mounts.clone(), "/box/a", "/box/b", true);
     check(mounts.clone(), "/box/a", "/out/a", false);
@@ -290,7 +290,7 @@ fn a_folder_moves_only_where_what_is_denied_below_it_stays_denied() {
 fn limits_of_the_account_and_of_the_service_both_hold() {
     let limits = |max: u64, allowed: &[&str], denied: &[&str]| {
         let spec = serde_json::json!([{"kind": "account", "name": "x", "spec": {"restrictions": {
-            "upload_bytes_max": max, "files_allowed": allowed, "files_denied": denied}}}]);
+            "max_upload_size": max, "files_allowed": allowed, "files_denied": denied}}}]);
         view(&spec).account("x").unwrap().spec.restrictions.deref().clone()
     };
     let check = |account: &Restrictions, service: &Restrictions, at: &str, taken: bool| {
@@ -305,11 +305,11 @@ fn limits_of_the_account_and_of_the_service_both_hold() {
         view.services.insert(name("sftp"), object("sftp", spec));
         let access = access(&Arc::new(view), "alice");
         assert_eq!(access.may_carry(&name("sftp"), &path(at)).is_ok(), taken, "{at}");
-        let max = [account.upload_bytes_max, service.upload_bytes_max]
+        let max = [account.max_upload_size, service.max_upload_size]
             .into_iter()
             .flatten()
             .min();
-        assert_eq!(access.upload_bytes_max(&name("sftp")), max);
+        assert_eq!(access.max_upload_size(&name("sftp")), max.map(|size| size.0));
     };
     let (none, csv, no_exe) = (
         Restrictions::default(),
@@ -330,7 +330,7 @@ fn limits_of_the_account_and_of_the_service_both_hold() {
 fn grants_of_no_operation_say_nothing() {
     let mut account = view_account();
     account.grants = vec![Grant {
-        reach: Reach::Below(VirtualPath::root()),
+        reach: GrantScope::Below(VirtualPath::root()),
         allow: Operations::NONE,
         deny: Operations::NONE,
     }];
@@ -363,19 +363,19 @@ fn a_decision_stays_cheap() {
 #[test]
 fn on_a_storage_that_ignores_case_every_spelling_has_the_same_rights() {
     use Decision::{Allow, Deny, NoMount};
-    let view = |ignores_case: bool| {
+    let view = |case_insensitive: bool| {
         view(&serde_json::json!([
-            {"kind": "storage", "name": "smb", "spec": {"root": "/srv/smb", "ignores_case": ignores_case}},
+            {"kind": "storage", "name": "smb", "spec": {"root": "/srv/smb", "case_insensitive": case_insensitive}},
             {"kind": "storage", "name": "disk", "spec": {"root": "/srv/disk"}},
             {"kind": "account", "name": "alice", "spec": {
                 "home": {"storage": "smb"},
-                "mounts": [{"at": "/box/in", "storage": "disk", "folder": "/b", "grants": [
+                "mounts": [{"path": "/box/in", "storage": "disk", "folder": "/b", "grants": [
                     {"allow": ["all"]}, {"path": "/box/in/secret", "deny": ["all"]}]}],
                 "grants": [{"path": "/secret", "deny": ["all"]}, {"path": "/a/b/secret", "deny": ["all"]},
                     {"glob": "/**/*.Bak", "deny": ["all"]}],
                 "restrictions": {"files_denied": ["*.\u{c4}"]}}}]))
     };
-    let found = Arc::new(FoundIgnoring::from([(name("smb"), b"/srv/smb".to_vec())]));
+    let found = Arc::new(FoundIgnoring::from([(name("smb"), "/srv/smb".to_owned())]));
     let by_setting = access(&view(true), "alice");
     let as_found = access(&view(false), "alice").knowing(Some(found));
     let ordinary = access(&view(false), "alice");

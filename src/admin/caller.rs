@@ -15,9 +15,9 @@ use super::border::{TOKEN_PREFIX, sha256};
 use super::problem::{Problem, ProblemKind};
 use super::roles::{self, Needs};
 use super::{AdminApi, limits};
+use crate::catalog::ObjectMap;
 use crate::catalog::apply::authority;
-use crate::catalog::view::Shelf;
-use crate::catalog::{Actor, ApiToken, Latest, Role};
+use crate::catalog::{Actor, AdminRole, ApiToken, Denial, Latest};
 use crate::events::Event;
 use crate::ids::Name;
 
@@ -58,14 +58,14 @@ pub struct Caller {
     /// As it stands in a command.
     pub actor: Actor,
     /// What may be done.
-    pub role: Role,
+    pub role: AdminRole,
     /// Where the request came in.
     pub origin: Origin,
 }
 
 impl Caller {
     /// Refuses a caller whose role is below `role`.
-    pub fn need(&self, role: Role) -> Result<(), Problem> {
+    pub fn need(&self, role: AdminRole) -> Result<(), Problem> {
         if self.role >= role {
             return Ok(());
         }
@@ -73,17 +73,17 @@ impl Caller {
             ProblemKind::Forbidden,
             format!(
                 "this needs the role {}, and {self} is {}",
-                role.word(),
-                self.role.word()
+                role.as_str(),
+                self.role.as_str()
             ),
         )
-        .with("role_needed", role.word()))
+        .with("role_needed", role.as_str()))
     }
 
     /// [`Self::need`] by a confirmed state, for what is done outside the catalog and so is not judged in apply.
     ///
     /// Root needs no confirmation: no state can take its right away. Without a quorum an administrator is refused.
-    pub async fn confirm(&self, api: &AdminApi, role: Role) -> Result<(), Problem> {
+    pub async fn confirm(&self, api: &AdminApi, role: AdminRole) -> Result<(), Problem> {
         if matches!(self.actor, Actor::Root { .. }) {
             return Ok(());
         }
@@ -94,7 +94,7 @@ impl Caller {
             );
             Problem::new(ProblemKind::NotConfirmed, detail)
         })?;
-        let forbidden = |reason| Problem::new(ProblemKind::Forbidden, reason);
+        let forbidden = |denial: Denial| Problem::new(ProblemKind::Forbidden, denial.to_string());
         let role_now = authority(&api.cluster.view(), &self.actor, api.clock.now()).map_err(forbidden)?;
         let now = Self {
             role: role_now,
@@ -177,7 +177,7 @@ async fn authenticate(api: &AdminApi, origin: Option<Origin>, presented: Present
     if origin == Origin::Local && presented == Presented::Nothing {
         return Ok(Caller {
             actor: Actor::Root { node: api.node.clone() },
-            role: Role::Owner,
+            role: AdminRole::Owner,
             origin,
         });
     }
@@ -256,12 +256,12 @@ fn bearer(headers: &HeaderMap) -> Presented {
 }
 
 /// The names of API tokens by the hashes of their secrets.
-pub type Tokens = Latest<Shelf<ApiToken>, HashMap<[u8; 32], Name>>;
+pub type Tokens = Latest<ObjectMap<ApiToken>, HashMap<[u8; 32], Name>>;
 
 /// Finds the token's row by the hash of its secret, and judges it and its administrator. A stranger may show as many as
 /// it likes, so that none is compared with all there are. How long it takes tells nothing: a hash that is nearly right
 /// is no nearer to its secret.
-fn find(api: &AdminApi, token: &str) -> Option<(Actor, Role)> {
+fn find(api: &AdminApi, token: &str) -> Option<(Actor, AdminRole)> {
     let (view, now) = (api.cluster.view(), api.clock.now());
     let names = api.tokens.of(
         |tokens| tokens.ptr_eq(&view.api_tokens),
@@ -271,7 +271,7 @@ fn find(api: &AdminApi, token: &str) -> Option<(Actor, Role)> {
     if row.spec.expires_at.is_some_and(|expires_at| expires_at <= now) {
         return None;
     }
-    let administrator = view.administrators.get(&row.spec.administrator)?;
+    let administrator = view.administrators.get(row.spec.administrator.name())?;
     let actor = Actor::Administrator {
         name: administrator.name.clone(),
         token: row.name.clone(),
@@ -281,7 +281,7 @@ fn find(api: &AdminApi, token: &str) -> Option<(Actor, Role)> {
 }
 
 /// Of two that were made of one secret, the first counts.
-fn by_hash(tokens: &Shelf<ApiToken>) -> HashMap<[u8; 32], Name> {
+fn by_hash(tokens: &ObjectMap<ApiToken>) -> HashMap<[u8; 32], Name> {
     let mut names = HashMap::new();
     for (name, token) in tokens {
         names.entry(token.spec.secret_hash).or_insert_with(|| name.clone());

@@ -18,8 +18,8 @@ use super::problem::{Problem, ProblemKind};
 use super::{AdminApi, border, enforced, etag, limits};
 use crate::auth::algorithms::{self, Unfit};
 use crate::catalog::{
-    Ban, BanTarget, Command, Expected, Kind, ObjectKey, Outcome, Refusal, Service, ServiceKind, Spec, Transaction,
-    View, stored,
+    Ban, BanTarget, Command, Expected, Kind, ObjectKey, Outcome, Rejection, Service, ServiceKind, Spec, Transaction,
+    View, codec, feature_level,
 };
 use crate::events::Event;
 use crate::ids::Name;
@@ -167,7 +167,7 @@ fn services_go_on(view: &View, transaction: &Transaction) -> Result<(), Problem>
         deletes.any(|key| key.kind == Kind::Service && key.name == *name)
     };
     for (name, present) in view.services.iter() {
-        if present.spec.host_keys.iter().any(|key| keys.contains_key(key)) && !is_deleted(name) {
+        if present.spec.host_keys.iter().any(|key| keys.contains_key(key.name())) && !is_deleted(name) {
             services.entry(name).or_insert(&present.spec);
         }
     }
@@ -184,7 +184,7 @@ fn services_go_on(view: &View, transaction: &Transaction) -> Result<(), Problem>
             "service `{name}` would turn everybody away: its `ssh.{}` {}",
             unfit.field, unfit.reason
         );
-        let object = json!({ "kind": Kind::Service.word(), "name": name });
+        let object = json!({ "kind": Kind::Service.as_str(), "name": name });
         return Err(Problem::new(ProblemKind::Invalid, detail).with("object", object));
     }
     Ok(())
@@ -195,13 +195,14 @@ fn suits_host_keys<'a>(service: &Service, known: impl Fn(&Name) -> Option<&'a st
     if service.kind != ServiceKind::Sftp {
         return Ok(());
     }
-    let shown: Vec<&str> = service.host_keys.iter().filter_map(known).collect();
+    let shown: Vec<&str> = service.host_keys.iter().filter_map(|key| known(key)).collect();
     algorithms::check(&service.ssh, &shown)
 }
 
 /// Refuses what a node of an older release could not read, as long as there may be one.
 fn readable_by_all(api: &AdminApi, transaction: &Transaction) -> Result<(), Problem> {
-    if stored::level(transaction) <= api.cluster.feature_level() {
+    let level = api.cluster.feature_level();
+    if level >= feature_level::NEWEST || level >= codec::feature_level(transaction) {
         return Ok(());
     }
     let detail = "nodes of an older release could not read this change and would stop; make it again once every node \
@@ -258,7 +259,7 @@ async fn propose(
             .cluster
             .propose_request(request.id, request.body_hash, command, limits::PROPOSE_DEADLINE)
             .await;
-        let is_stale = |outcome: &Outcome| matches!(outcome, Outcome::Refused(Refusal::Stale { .. }));
+        let is_stale = |outcome: &Outcome| matches!(outcome, Outcome::Rejected(Rejection::Stale { .. }));
         if !(again && answer.as_ref().is_ok_and(|committed| is_stale(&committed.outcome))) {
             record(&api, &caller, &transaction, &answer);
         }
@@ -268,7 +269,7 @@ async fn propose(
                 outcome: Outcome::Applied,
             }) => Ok(revision),
             Ok(Committed {
-                outcome: Outcome::Refused(refusal),
+                outcome: Outcome::Rejected(refusal),
                 ..
             }) => Err(refused(&refusal, &transaction)),
             Err(error) => Err(Problem::from_propose(&error)),
@@ -328,7 +329,7 @@ fn show_secret(new: &NewSecret, view: &View) -> Value {
     let row = view.api_tokens.get(&new.key.name);
     let counts = row.is_some_and(|row| row.spec.secret_hash == border::sha256(new.secret.as_bytes()));
     json!({
-        "kind": new.key.kind.word(),
+        "kind": new.key.kind.as_str(),
         "name": new.key.name,
         "secret": counts.then(|| new.secret.as_str()),
     })
@@ -341,9 +342,9 @@ pub fn json(status: StatusCode, body: &Value) -> Response {
 }
 
 /// A refusal of a transaction as a problem.
-pub fn refused(refusal: &Refusal, transaction: &Transaction) -> Problem {
+pub fn refused(refusal: &Rejection, transaction: &Transaction) -> Problem {
     let mut problem = Problem::from_refusal(refusal);
-    if let Refusal::Stale {
+    if let Rejection::Stale {
         key,
         current: Some(revision),
     } = refusal
@@ -377,7 +378,7 @@ fn record(
             let puts = transaction
                 .puts
                 .iter()
-                .map(|(name, spec)| format!("put {} `{name}`", spec.kind().word()));
+                .map(|(name, spec)| format!("put {} `{name}`", spec.kind().as_str()));
             let deletes = transaction.deletes.iter().map(|key| format!("delete {key}"));
             Event::CatalogChanged {
                 actor: actor.clone(),
@@ -387,7 +388,7 @@ fn record(
             }
         }
         Ok(Committed {
-            outcome: Outcome::Refused(refusal),
+            outcome: Outcome::Rejected(refusal),
             ..
         }) => refused(refusal.to_string()),
         Err(error @ ProposeError::OutcomeUnknown { .. }) => Event::ChangeUnknown {

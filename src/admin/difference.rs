@@ -2,10 +2,11 @@
 //!
 //! Where the contents come from is left to `history` and the routes.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 
-use super::limits;
-use super::shapes::kinds;
+use super::{dto, limits};
 use crate::catalog::{ObjectKey, Spec};
 
 /// What a change does to one object.
@@ -18,7 +19,7 @@ pub struct Difference {
     /// The fields that differ, as `{"field", "before", "after"}`; only for updates.
     pub fields: Vec<Value>,
     /// The secrets that differ, by the name under which they are written.
-    pub secrets: Vec<&'static str>,
+    pub secrets: Vec<String>,
 }
 
 impl Difference {
@@ -26,7 +27,12 @@ impl Difference {
     pub fn of(key: ObjectKey, before: Option<&Spec>, after: Option<&Spec>) -> Self {
         let mut fields = Vec::new();
         if let (Some(before), Some(after)) = (before, after) {
-            compare("spec", &shown(before), &shown(after), &mut fields);
+            compare(
+                "spec",
+                &dto::spec_to_json(before),
+                &dto::spec_to_json(after),
+                &mut fields,
+            );
         }
         let secrets = secrets_changed(before, after);
         let action = match (before, after) {
@@ -45,7 +51,7 @@ impl Difference {
 
     /// As JSON.
     pub fn to_json(&self) -> Value {
-        let mut shown = json!({ "kind": self.key.kind.word(), "name": self.key.name, "action": self.action });
+        let mut shown = json!({ "kind": self.key.kind.as_str(), "name": self.key.name, "action": self.action });
         if !self.fields.is_empty() {
             shown["fields"] = self.fields.clone().into();
         }
@@ -56,10 +62,6 @@ impl Difference {
     }
 }
 
-fn shown(spec: &Spec) -> Value {
-    (kinds::row(spec.kind()).show_spec)(spec)
-}
-
 fn compare(path: &str, before: &Value, after: &Value, found: &mut Vec<Value>) {
     if before == after || found.len() >= limits::DIFFERENCES_MAX {
         return;
@@ -68,59 +70,20 @@ fn compare(path: &str, before: &Value, after: &Value, found: &mut Vec<Value>) {
         found.push(json!({ "field": path, "before": before, "after": after }));
         return;
     };
-    let names: std::collections::BTreeSet<_> = one.keys().chain(other.keys()).collect();
+    let names: BTreeSet<_> = one.keys().chain(other.keys()).collect();
     for name in names {
         let of = |map: &serde_json::Map<String, Value>| map.get(name).cloned().unwrap_or(Value::Null);
         compare(&format!("{path}.{name}"), &of(one), &of(other), found);
     }
 }
 
-/// The secrets of a content, each with something that differs when it does; none of it is ever answered.
-fn secrets(spec: &Spec) -> Vec<(&'static str, Option<&[u8]>)> {
-    match spec {
-        Spec::Account(account) => vec![("password", account.password.as_ref().map(|hash| hash.0.as_bytes()))],
-        Spec::Administrator(administrator) => {
-            vec![(
-                "password",
-                administrator.password.as_ref().map(|hash| hash.0.as_bytes()),
-            )]
-        }
-        Spec::ApiToken(token) => vec![("secret", Some(&token.secret_hash))],
-        // What is sealed anew is the same secret: its public half tells.
-        Spec::HostKey(key) => vec![("private", Some(key.public.as_bytes()))],
-        Spec::Certificate(certificate) => vec![
-            (
-                "private",
-                certificate.issued.as_ref().map(|issued| issued.key.public.as_slice()),
-            ),
-            (
-                "private of the request",
-                certificate.requested.as_ref().map(|it| it.key.public.as_slice()),
-            ),
-        ],
-        Spec::Service(_)
-        | Spec::Storage(_)
-        | Spec::Settings(_)
-        | Spec::Group(_)
-        | Spec::Role(_)
-        | Spec::Authority(_)
-        | Spec::Ban(_) => Vec::new(),
-    }
-}
-
-fn secrets_changed(before: Option<&Spec>, after: Option<&Spec>) -> Vec<&'static str> {
-    let of = |spec: Option<&Spec>, name: &str| {
-        let found = spec
-            .map(secrets)
-            .unwrap_or_default()
-            .into_iter()
-            .find(|(known, _)| *known == name);
-        found.and_then(|(_, secret)| secret.map(<[u8]>::to_vec))
-    };
-    let names = after.or(before).map(secrets).unwrap_or_default();
-    names
-        .into_iter()
-        .map(|(name, _)| name)
-        .filter(|name| of(before, name) != of(after, name))
-        .collect()
+/// Names the credentials that are added, removed or replaced.
+fn secrets_changed(before: Option<&Spec>, after: Option<&Spec>) -> Vec<String> {
+    let credentials = |spec: Option<&Spec>| BTreeSet::from_iter(spec.map(dto::credentials).unwrap_or_default());
+    let (before, after) = (credentials(before), credentials(after));
+    let names: BTreeSet<_> = before
+        .symmetric_difference(&after)
+        .map(|(name, _)| name.clone())
+        .collect();
+    names.into_iter().collect()
 }

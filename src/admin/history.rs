@@ -8,8 +8,8 @@ use argosy_cluster::RowsAsk;
 
 use super::problem::{Problem, ProblemKind};
 use super::{AdminApi, limits};
+use crate::catalog::codec::decode_record;
 use crate::catalog::history::{ROW_PREFIX, Record, parse_row_key, row_key};
-use crate::catalog::stored::decode_record;
 use crate::catalog::{Object, ObjectKey, Spec};
 
 /// A record and its place among those of its revision.

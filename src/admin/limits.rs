@@ -128,60 +128,7 @@ pub const PASSWORD_BYTES_MIN: usize = 8;
 pub const PASSWORD_BYTES_MAX: usize = 1024;
 /// The longest private host key, in bytes of PEM.
 pub const PRIVATE_KEY_BYTES_MAX: usize = 32 * 1024;
-/// Host keys of a service.
-pub const SERVICE_HOST_KEYS_MAX: usize = 16;
-/// The largest number of sessions or connections that a limit can name.
-pub const SESSIONS_LIMIT_MAX: u32 = 1_000_000;
-/// The longest time to sign in, in seconds.
-pub const LOGIN_GRACE_SECONDS_MAX: u32 = 3_600;
-/// The most tries to sign in on one connection.
-pub const LOGIN_ATTEMPTS_MAX: u32 = 100;
-/// The longest idle time and keepalive interval, in seconds.
-pub const IDLE_SECONDS_MAX: u32 = 7 * 24 * 3_600;
-/// The longest time that browsers are told to come by HTTPS alone, in seconds: two years.
-pub const HSTS_SECONDS_MAX: u32 = 63_072_000;
-/// The longest time that a person stays signed in with a browser, in seconds: thirty days.
-pub const WEB_SESSION_SECONDS_MAX: u32 = 30 * 24 * 3_600;
-/// Networks with a passive address of their own, of one FTP service.
-pub const PASSIVE_NETWORKS_MAX: usize = 50;
-/// The highest rate that a transfer may be made to have at least, in bytes a second.
-pub const MINIMUM_RATE_MAX: u64 = 1 << 30;
-/// The longest login delay, in milliseconds.
-pub const LOGIN_DELAY_MILLIS_MAX: u32 = 600_000;
-/// The longest memory of failed logins, in seconds.
-pub const LOGIN_MEMORY_SECONDS_MAX: u32 = 7 * 24 * 3_600;
-/// The shortest age at which staged uploads of a node that has left are removed, in seconds.
-pub const STAGED_AGE_SECONDS_MIN: u32 = 3_600;
-/// The longest such age, in seconds (ten years).
-pub const STAGED_AGE_SECONDS_MAX: u32 = 10 * 365 * 24 * 3_600;
 /// The longest validity of a join token, in seconds.
 pub const JOIN_TOKEN_SECONDS_MAX: u64 = 7 * 24 * 3_600;
 /// The validity of a join token when none is given, in seconds.
 pub const JOIN_TOKEN_SECONDS_DEFAULT: u64 = 3_600;
-/// The longest path of a storage's root, in bytes.
-pub const ROOT_BYTES_MAX: usize = 4_096;
-
-/// The slowest rate that may be set, in bytes a second; below it clients give up.
-pub const RATE_MIN: u64 = 1024;
-/// Bytes of a certificate principal's name.
-pub const PRINCIPAL_BYTES_MAX: usize = 256;
-/// The shortest `staleness_max_seconds`: below it every election would shut everybody out.
-pub const STALENESS_SECONDS_MIN: u32 = 30;
-/// The longest span that is given in days.
-pub const DAYS_MAX: u32 = 3_650;
-/// The strictest entropy that may be asked of a password, in bits.
-pub const ENTROPY_BITS_MAX: u32 = 256;
-/// The most failed logins that may be allowed before a ban.
-pub const LOGIN_FAILURES_MAX: u32 = 1_000_000;
-/// Bytes after which an SSH connection agrees on new keys, at least: each exchange costs a round trip.
-pub const REKEY_BYTES_MIN: u64 = 1 << 20;
-/// The same, at most (RFC 4253, 9).
-pub const REKEY_BYTES_MAX: u64 = 1 << 30;
-/// Seconds after which an SSH connection agrees on new keys, at least.
-pub const REKEY_SECONDS_MIN: u32 = 10;
-/// The same, at most: a day.
-pub const REKEY_SECONDS_MAX: u32 = 86_400;
-/// Seconds between two fetches of a revocation list, at least.
-pub const REVOCATION_EVERY_SECONDS_MIN: u32 = 60;
-/// Seconds between two fetches of a revocation list, at most.
-pub const REVOCATION_EVERY_SECONDS_MAX: u32 = 7 * 24 * 3600;

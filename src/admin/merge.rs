@@ -1,18 +1,18 @@
 //! JSON merge patch (RFC 7396) of an object's content: what was shown, with what the patch changes, as it is put.
 //!
-//! Building an object from the result is left to `shapes`; making it in one transaction, to `routes::patch`.
+//! Building an object from the result is left to `dto`; making it in one transaction, to `routes::patch`.
 
 use serde_json::{Map, Value};
 
+use super::dto::fields::type_of;
+use super::dto::schema::restore_nulls;
 use super::problem::Problem;
-use super::shapes::fields::type_of;
-use super::shapes::schema::Property;
 
 /// What an answered object has besides its content.
 const ENVELOPE: [&str; 5] = ["kind", "name", "revision", "changed_by", "changed_at"];
 
 /// The patch of the content in the body of a PATCH: `{"spec": {...}}`. What is read only is refused.
-pub fn of_spec(body: Value, properties: &[Property]) -> Result<Map<String, Value>, Problem> {
+pub fn of_spec(body: Value, schema: &Value) -> Result<Map<String, Value>, Problem> {
     let Value::Object(mut body) = body else {
         return Err(Problem::invalid(
             "",
@@ -36,31 +36,18 @@ pub fn of_spec(body: Value, properties: &[Property]) -> Result<Map<String, Value
         };
         return Err(Problem::invalid(&shown, reason));
     }
-    let read_only = properties.iter().filter(|property| property.taken.is_none());
-    for property in read_only {
-        if patch.contains_key(property.name) {
-            let reason = "is read only: it follows from other fields; leave it out";
-            return Err(Problem::invalid(&format!("spec.{}", property.name), reason));
-        }
+    if let Some(name) = patch.keys().find(|name| schema["properties"][name]["readOnly"] == true) {
+        let reason = "is read only: it follows from other fields; leave it out";
+        return Err(Problem::invalid(&format!("spec.{name}"), reason));
     }
     Ok(patch)
 }
 
-/// The content to put: `shown` without what is read only, changed by `patch`. A field that the patch names as
-/// null stays null where, being absent, it would be kept.
-pub fn apply(shown: &Value, patch: &Map<String, Value>, properties: &[Property]) -> Value {
-    let mut target = shown.clone();
-    if let Value::Object(map) = &mut target {
-        for property in properties.iter().filter(|property| property.taken.is_none()) {
-            map.remove(property.name);
-        }
-    }
-    let mut merged = merge(target, &Value::Object(patch.clone()));
-    for property in properties.iter().filter(|property| property.kept) {
-        if patch.get(property.name).is_some_and(Value::is_null) {
-            merged[property.name] = Value::Null;
-        }
-    }
+/// Applies `patch` to a spec as the API shows it, and returns the spec to put. `schema` is the kind's input schema.
+pub fn apply(shown: &Value, patch: Map<String, Value>, schema: &Value) -> Value {
+    let patch = Value::Object(patch);
+    let mut merged = merge(shown.clone(), &patch);
+    restore_nulls(schema, &patch, &mut merged);
     merged
 }
 

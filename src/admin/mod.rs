@@ -1,6 +1,6 @@
 //! The admin HTTP API: what administrators and the CLI ask of any node, under `/api/v1`, plus health and metrics.
 //!
-//! In reading order: `roles` (the golden table of who may do what), `caller` (who asks), `shapes` (JSON to catalog
+//! In reading order: `roles` (the golden table of who may do what), `caller` (who asks), `dto` (JSON to catalog
 //! types and back), `etag`, `query` and `select` (preconditions, options, pages), `merge` (patches), `change` (a transaction and its answer),
 //! `certificates` (the border to X.509), `difference`, `plan`,
 //! `history` and `rollback` (what would change, what was changed, going back), `enforced` (`wait=enforced`), `watch`
@@ -14,6 +14,7 @@ pub mod certificates;
 pub mod change;
 pub mod connection;
 pub mod difference;
+pub mod dto;
 pub mod enforced;
 pub mod etag;
 pub mod failures;
@@ -26,13 +27,13 @@ pub mod plan;
 pub mod port;
 pub mod problem;
 pub mod query;
+pub mod reseal;
 pub mod roles;
 pub mod rollback;
 pub mod routes;
 pub mod scrape;
 pub mod select;
 pub mod serve;
-pub mod shapes;
 pub mod tries;
 pub mod unread;
 pub mod watch;

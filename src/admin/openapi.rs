@@ -1,18 +1,17 @@
 //! OpenAPI 3.1 of the admin API, made from the same table that routes: every route brings its [`Doc`].
 //!
 //! How a document is put together is every API's own and stands in `crate::openapi`; fields of objects come from
-//! `shapes::schema`, roles from `roles`.
+//! `dto::schema`, roles from `roles`.
 
 use serde_json::{Map, Value, json};
 
-use super::etag;
+use super::dto::schema::{self, Usage};
 use super::limits::{PAGE_DEFAULT, PAGE_MAX, WAIT_SECONDS_DEFAULT, WAIT_SECONDS_MAX};
 use super::problem::ProblemKind;
 use super::roles::{self, Needs};
 use super::routes::Route;
 use super::select::Takes;
-use super::shapes::kinds;
-use super::shapes::schema;
+use super::{dto, etag};
 use crate::catalog::Kind;
 use crate::openapi::Document;
 pub use crate::openapi::{Doc, fields, list, named, of_type};
@@ -87,7 +86,7 @@ impl Doc {
 
 /// The name of a kind's schema.
 pub fn kind_name(kind: Kind) -> String {
-    kind.word()
+    kind.as_str()
         .split('-')
         .map(|part| {
             let (first, rest) = part.split_at(1);
@@ -129,7 +128,7 @@ fn operation(route: &Route) -> Value {
         _ => json!({ "type": "string", "minLength": 1 }),
     });
     match roles::needs(route.method, &route.path) {
-        Some(Needs::Role(role)) => operation["x-role"] = role.word().into(),
+        Some(Needs::Role(role)) => operation["x-role"] = role.as_str().into(),
         Some(Needs::Nothing) => operation["security"] = json!([]),
         None => {}
     }
@@ -142,10 +141,9 @@ fn schemas() -> Map<String, Value> {
     let mut schemas = Map::new();
     for kind in Kind::ALL {
         let name = kind_name(kind);
-        let properties = (kinds::row(kind).properties)();
-        let spec = schema::shown(&properties);
+        let spec = schema::publish(dto::output_schema(kind), Usage::Response);
         let mut object = fields(&[
-            ("kind", json!({ "const": kind.word() })),
+            ("kind", json!({ "const": kind.as_str() })),
             ("name", schema::name()),
             ("revision", revision()),
             ("spec", spec),
@@ -153,7 +151,10 @@ fn schemas() -> Map<String, Value> {
         object["properties"]["changed_by"] = text();
         object["properties"]["changed_at"] = json!({ "type": "string", "format": "date-time" });
         schemas.insert(name.clone(), object);
-        let mut put = schema::object(Map::from_iter([("spec".to_owned(), schema::taken(&properties))]));
+        let mut put = schema::object(Map::from_iter([(
+            "spec".to_owned(),
+            schema::publish(dto::input_schema(kind), Usage::Put),
+        )]));
         put["required"] = json!(["spec"]);
         for read_only in ["kind", "name"] {
             put["properties"][read_only] = json!({ "type": ["string", "null"],
@@ -163,7 +164,10 @@ fn schemas() -> Map<String, Value> {
             put["properties"][read_only] = json!({ "description": "Not looked at" });
         }
         schemas.insert(format!("{name}Put"), put);
-        let patch = schema::object(Map::from_iter([("spec".to_owned(), schema::patched(&properties))]));
+        let patch = schema::object(Map::from_iter([(
+            "spec".to_owned(),
+            schema::publish(dto::input_schema(kind), Usage::Patch),
+        )]));
         schemas.insert(format!("{name}Patch"), patch);
         let page = fields(&[
             ("revision", revision()),
@@ -174,7 +178,7 @@ fn schemas() -> Map<String, Value> {
     }
     let any: Vec<_> = Kind::ALL.into_iter().map(|kind| named(&kind_name(kind))).collect();
     schemas.insert("Object".to_owned(), json!({ "oneOf": any }));
-    let kinds: Vec<_> = Kind::ALL.into_iter().map(Kind::word).collect();
+    let kinds: Vec<_> = Kind::ALL.into_iter().map(Kind::as_str).collect();
     schemas.insert("Kind".to_owned(), json!({ "type": "string", "enum": kinds }));
     schemas.insert("Changed".to_owned(), changed());
     schemas.insert("Problem".to_owned(), problem());
@@ -222,9 +226,9 @@ mod tests {
                 methods.map(|method| (method.to_ascii_uppercase(), path.clone()))
             })
             .collect();
-        let rows: BTreeSet<_> = roles::TABLE
+        let rows: BTreeSet<_> = roles::table()
             .iter()
-            .map(|row| (row.0.to_owned(), row.1.to_owned()))
+            .map(|row| (row.0.to_owned(), row.1.clone()))
             .collect();
         assert_eq!(told, rows);
     }
@@ -233,6 +237,6 @@ mod tests {
     fn every_reference_leads_somewhere_and_every_operation_has_its_own_id() {
         let document = document(&routes::all());
         let (complaints, operations) = crate::openapi::look_through(&document);
-        assert_eq!((complaints, operations), (Vec::new(), roles::TABLE.len()));
+        assert_eq!((complaints, operations), (Vec::new(), roles::table().len()));
     }
 }

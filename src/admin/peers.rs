@@ -229,7 +229,7 @@ impl Peers {
             SESSIONS => encode(&self.sessions(&decode(route, request)?)),
             CLOSE_SESSION => {
                 let question: CloseQuestion = decode(route, request)?;
-                let id: SessionId = question.id.parse()?;
+                let id: SessionId = question.id.parse().map_err(|error| format!("{error}"))?;
                 let closed = self.registry.close(id, CloseReason::Administrator);
                 encode(&CloseAnswer { closed })
             }
@@ -240,7 +240,7 @@ impl Peers {
             }
             CLOSE_OWN_SESSION => {
                 let question: CloseOwnQuestion = decode(route, request)?;
-                let id: SessionId = question.id.parse()?;
+                let id: SessionId = question.id.parse().map_err(|error| format!("{error}"))?;
                 let own = self.of_account(&question.account).find(|session| session.id == id);
                 let ended = || CloseReason::Revoked("ended by its account".to_owned());
                 let closed = own.map(|session| session.close(ended())).is_some();

@@ -56,9 +56,10 @@ pub fn dry_run(api: &AdminApi, caller: &Caller, view: &View, transaction: Transa
         from: caller.origin.address(),
         at: api.clock.now(),
         transaction,
-    };
-    match Catalog::judge(view, &command, api.cluster.feature_level()) {
-        Outcome::Refused(refusal) => Err(change::refused(&refusal, &command.transaction).with("plan", plan)),
+    }
+    .encode();
+    match Catalog::dry_run(view, &command) {
+        Outcome::Rejected(refusal) => Err(change::refused(&refusal, &command.transaction).with("plan", plan)),
         Outcome::Applied => {
             let body = json!({ "dry_run": true, "revision": view.revision, "plan": plan });
             Ok(change::json(StatusCode::OK, &body))

@@ -63,7 +63,13 @@ impl ClusterPort for Cluster<Catalog> {
         command: Command,
         deadline: Duration,
     ) -> BoxFuture<'_, Result<Committed<Outcome>, ProposeError>> {
-        Box::pin(Self::propose_request(self, request, body_hash, command, deadline))
+        Box::pin(Self::propose_request(
+            self,
+            request,
+            body_hash,
+            command.encode(),
+            deadline,
+        ))
     }
 
     fn view(&self) -> Arc<View> {

@@ -7,7 +7,7 @@ use axum::response::{IntoResponse, Response};
 use http::{HeaderValue, StatusCode, header};
 use serde_json::{Map, Value, json};
 
-use crate::catalog::Refusal;
+use crate::catalog::Rejection;
 
 /// What kind of refusal it is; the word stands in `urn:argosy:problem:WORD` and never changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,11 +76,11 @@ impl ProblemKind {
             Self::BodyTimeout => ("body-timeout", 408, "The request did not arrive in time"),
             Self::InUse => ("in-use", 409, "Something else refers to it"),
             Self::Gone => ("gone", 410, "It is not kept any more"),
-            Self::Stale => ("stale", 412, "It was changed meanwhile"),
+            Self::Stale => ("precondition-failed", 412, "It was changed meanwhile"),
             Self::TooLarge => ("too-large", 413, "The request is over a limit"),
             Self::UnsupportedMediaType => ("unsupported-media-type", 415, "The body is of another type"),
             Self::Invalid => ("invalid", 422, "A value is not acceptable"),
-            Self::Dangling => ("dangling", 422, "It refers to something that does not exist"),
+            Self::Dangling => ("missing-reference", 422, "It refers to something that does not exist"),
             Self::RequestReused => (
                 "request-reused",
                 422,
@@ -136,28 +136,28 @@ impl Problem {
     }
 
     /// What the catalog refused.
-    pub fn from_refusal(refusal: &Refusal) -> Self {
+    pub fn from_refusal(refusal: &Rejection) -> Self {
         let detail = refusal.to_string();
-        let object = |key: &crate::catalog::ObjectKey| json!({ "kind": key.kind.word(), "name": key.name });
+        let object = |key: &crate::catalog::ObjectKey| json!({ "kind": key.kind, "name": key.name });
         match refusal {
-            Refusal::Stale { key, current: None } => {
+            Rejection::Stale { key, current: None } => {
                 Self::new(ProblemKind::NotFound, detail).with("object", object(key))
             }
-            Refusal::Stale {
+            Rejection::Stale {
                 key,
                 current: Some(revision),
             } => Self::new(ProblemKind::Stale, detail)
                 .with("object", object(key))
                 .with("revision", *revision),
-            Refusal::Dangling { from, to } => Self::new(ProblemKind::Dangling, detail)
+            Rejection::Dangling { from, to } => Self::new(ProblemKind::Dangling, detail)
                 .with("object", object(from))
                 .with("refers_to", object(to)),
-            Refusal::InUse { key, by } => Self::new(ProblemKind::InUse, detail)
+            Rejection::InUse { key, by } => Self::new(ProblemKind::InUse, detail)
                 .with("object", object(key))
                 .with("used_by", object(by)),
-            Refusal::Locked { .. } => Self::new(ProblemKind::InUse, detail),
-            Refusal::Forbidden { .. } => Self::new(ProblemKind::Forbidden, detail),
-            Refusal::Invalid { .. } => Self::new(ProblemKind::Invalid, detail),
+            Rejection::Locked { .. } => Self::new(ProblemKind::InUse, detail),
+            Rejection::Forbidden(_) => Self::new(ProblemKind::Forbidden, detail),
+            Rejection::Invalid(_) => Self::new(ProblemKind::Invalid, detail),
         }
     }
 
@@ -259,31 +259,31 @@ mod tests {
     fn every_refusal_and_every_failed_proposal_has_its_problem() {
         let alice = key(Kind::Account, "alice");
         let disk = key(Kind::Storage, "disk");
-        let refused = |refusal: Refusal| Problem::from_refusal(&refusal);
-        let stale = |current| Refusal::Stale {
+        let refused = |refusal: Rejection| Problem::from_refusal(&refusal);
+        let stale = |current| Rejection::Stale {
             key: alice.clone(),
             current,
         };
-        check(refused(stale(Some(7))), 412, "stale", "revision is 7");
+        check(refused(stale(Some(7))), 412, "precondition-failed", "revision is 7");
         check(refused(stale(None)), 404, "not-found", "account `alice` does not exist");
         let (from, to) = (alice.clone(), disk.clone());
         check(
-            refused(Refusal::Dangling { from, to }),
+            refused(Rejection::Dangling { from, to }),
             422,
-            "dangling",
+            "missing-reference",
             "storage `disk`",
         );
         let (key, by) = (disk, alice);
         check(
-            refused(Refusal::InUse { key, by }),
+            refused(Rejection::InUse { key, by }),
             409,
             "in-use",
             "in use by account `alice`",
         );
-        let reason = "no longer an owner".to_owned();
-        check(refused(Refusal::Forbidden { reason }), 403, "forbidden", "no longer");
-        let reason = "two services on port 22".to_owned();
-        check(refused(Refusal::Invalid { reason }), 422, "invalid", "port 22");
+        let denial = crate::catalog::Denial::NotAdministrator;
+        check(refused(denial.into()), 403, "forbidden", "cannot administer");
+        let violation = crate::catalog::Violation::TooManySteps { steps: 22 };
+        check(refused(violation.into()), 422, "invalid", "22 changes");
 
         let failed = |error: ProposeError| Problem::from_propose(&error);
         let request = RequestId([0xab; 16]);

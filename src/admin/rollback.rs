@@ -2,8 +2,8 @@
 //!
 //! Which objects are touched is left to `history`; the transaction, to `routes::rollback`.
 
-use super::shapes::authority::acceptable;
-use crate::catalog::{Kind, ObjectKey, PasswordState, Service, Spec};
+use super::dto::{check_crl, field_name};
+use crate::catalog::{ObjectKey, Spec};
 use crate::x509::RevocationList;
 
 /// What a rollback makes of one object.
@@ -12,7 +12,7 @@ pub struct Target {
     /// What it is to be; `None`: not there.
     pub spec: Option<Spec>,
     /// What was not taken from the past.
-    pub left: Vec<&'static str>,
+    pub left: Vec<String>,
 }
 
 impl Target {
@@ -24,16 +24,16 @@ impl Target {
         };
         let same_issuers = then.certificates == last.certificates;
         let fits =
-            |list: &&RevocationList| same_issuers || acceptable(list, &then.certificates, Some(last), None).is_ok();
-        let mut lists: Vec<_> = last.revocation_lists.iter().filter(fits).cloned().collect();
-        for list in &then.revocation_lists {
+            |list: &&RevocationList| same_issuers || check_crl(list, &then.certificates, Some(last), None).is_ok();
+        let mut lists: Vec<_> = last.crls.iter().filter(fits).cloned().collect();
+        for list in &then.crls {
             if lists.iter().all(|newer| newer.issuer() != list.issuer()) {
                 lists.push(list.clone());
             }
         }
-        if lists != then.revocation_lists {
-            then.revocation_lists = lists;
-            self.left.push("revocation_lists");
+        if lists != then.crls {
+            then.crls = lists;
+            self.left.push("crls".to_owned());
         }
         self
     }
@@ -58,89 +58,47 @@ pub fn target(key: &ObjectKey, was: Option<&Spec>, now: Option<&Spec>, with_cred
     if with_credentials {
         return whole(was);
     }
-    match key.kind {
-        Kind::ApiToken | Kind::HostKey | Kind::Certificate | Kind::Authority | Kind::Ban => Target {
-            spec: now.cloned(),
-            left: vec!["everything"],
-        },
-        Kind::Account | Kind::Administrator | Kind::Service => match was {
-            None => whole(None),
-            Some(was) => kept(was, now),
-        },
-        Kind::Storage | Kind::Settings | Kind::Group | Kind::Role => whole(was),
+    let unchanged = || Target {
+        spec: now.cloned(),
+        left: vec!["everything".to_owned()],
+    };
+    match was {
+        _ if key.kind.info().is_credential => unchanged(),
+        None => whole(None),
+        Some(was) => without_old_credentials(was, now).unwrap_or_else(unchanged),
     }
 }
 
-fn kept(was: &Spec, now: Option<&Spec>) -> Target {
+/// Returns `was` with the credentials of `now`, or `None` if it would need a secret that no longer exists.
+fn without_old_credentials(was: &Spec, now: Option<&Spec>) -> Option<Target> {
     let mut spec = was.clone();
-    let left = match (&mut spec, now) {
-        (Spec::Account(account), now) => {
-            let now = match now {
-                Some(Spec::Account(now)) => Some(now),
-                _ => None,
-            };
-            account.enabled = now.is_some_and(|now| now.enabled);
-            account.expires_at = now.map_or(account.expires_at, |now| now.expires_at);
-            account.password = now.and_then(|now| now.password.clone());
-            account.password_state = now.map_or_else(PasswordState::default, |now| now.password_state.clone());
-            account.keys = now.map(|now| now.keys.clone()).unwrap_or_default();
-            account.certificates = now.map(|now| now.certificates.clone()).unwrap_or_default();
-            account.tokens = now.map(|now| now.tokens.clone()).unwrap_or_default();
-            account.principals = now.map(|now| now.principals.clone()).unwrap_or_default();
-            vec![
-                "enabled",
-                "expires_at",
-                "password",
-                "keys",
-                "certificates",
-                "principals",
-                "tokens",
-            ]
+    let mut left: Vec<_> = spec.keep_credentials(now).into_iter().map(str::to_owned).collect();
+    let (mut value, current) = (spec.to_value(), now.map(Spec::to_value).unwrap_or_default());
+    let secrets = spec
+        .secrets()
+        .into_iter()
+        .chain(now.map(Spec::secrets).unwrap_or_default());
+    let pointers: std::collections::BTreeSet<_> = secrets.map(|(pointer, _)| pointer).collect();
+    for pointer in &pointers {
+        if let Some(field) = value.pointer_mut(pointer) {
+            *field = current.pointer(pointer).cloned().unwrap_or_default();
+            left.push(field_name(pointer));
         }
-        (Spec::Administrator(administrator), now) => {
-            let now = match now {
-                Some(Spec::Administrator(now)) => Some(now),
-                _ => None,
-            };
-            administrator.enabled = now.is_some_and(|now| now.enabled);
-            administrator.password = now.and_then(|now| now.password.clone());
-            vec!["enabled", "password"]
-        }
-        (Spec::Service(service), now) => {
-            let now = match now {
-                Some(Spec::Service(now)) => Some(now),
-                _ => None,
-            };
-            let trusted_others = now.is_some_and(|now| now.kind == service.kind && keep_trust(service, now));
-            service.enabled = now.is_some_and(|now| now.enabled);
-            for (node, differs) in &mut service.nodes {
-                differs.enabled = now.and_then(|now| now.nodes.get(node)).and_then(|now| now.enabled);
-            }
-            match trusted_others {
-                true => vec!["enabled", "authorities", "client_certificates"],
-                false => vec!["enabled"],
-            }
-        }
-        _ => Vec::new(),
-    };
+    }
+    if !pointers.is_empty() {
+        spec = spec.kind().deserialize_spec(value).ok()?;
+    }
     let left = if spec == *was { Vec::new() } else { left };
-    Target { spec: Some(spec), left }
-}
-
-/// Leaves `service` whose certificates it takes `now`: they are credentials. Whether it took others then.
-fn keep_trust(service: &mut Service, now: &Service) -> bool {
-    let then = service.clone();
-    service.user_authorities.clone_from(&now.user_authorities);
-    service.tls.authorities.clone_from(&now.tls.authorities);
-    service.tls.client_certificates = now.tls.client_certificates;
-    *service != then
+    Some(Target { spec: Some(spec), left })
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::catalog::{Administrator, Authority, Ban, BanTarget, ClientCertificates, PasswordHash, Role, Settings};
+    use crate::catalog::{
+        AdminRole, Administrator, Authority, Ban, BanTarget, ClientCertificates, Kind, PasswordHash, Service, Settings,
+    };
     use crate::ids::Name;
     use crate::x509::testing::{self, Issuer};
 
@@ -151,7 +109,7 @@ mod tests {
         }
     }
 
-    fn administrator(enabled: bool, role: Role, password: Option<&str>) -> Spec {
+    fn administrator(enabled: bool, role: AdminRole, password: Option<&str>) -> Spec {
         Spec::Administrator(Administrator {
             enabled,
             role,
@@ -161,16 +119,16 @@ mod tests {
 
     #[test]
     fn a_rollback_takes_back_no_credential_and_no_switch_unless_told() {
-        let was = administrator(true, Role::Viewer, Some("old"));
-        let now = administrator(false, Role::Owner, Some("new"));
+        let was = administrator(true, AdminRole::Viewer, Some("old"));
+        let now = administrator(false, AdminRole::Owner, Some("new"));
         let key = key(Kind::Administrator);
         let plain = target(&key, Some(&was), Some(&now), false);
-        assert_eq!(plain.spec, Some(administrator(false, Role::Viewer, Some("new"))));
+        assert_eq!(plain.spec, Some(administrator(false, AdminRole::Viewer, Some("new"))));
         assert_eq!(plain.left, ["enabled", "password"]);
         assert_eq!(target(&key, Some(&was), Some(&now), true).spec, Some(was.clone()));
         // What was deleted since comes back, but lets nobody in.
         let back = target(&key, Some(&was), None, false);
-        assert_eq!(back.spec, Some(administrator(false, Role::Viewer, None)));
+        assert_eq!(back.spec, Some(administrator(false, AdminRole::Viewer, None)));
         assert_eq!(target(&key, None, Some(&now), false).spec, None);
     }
 
@@ -178,7 +136,7 @@ mod tests {
     fn a_service_keeps_whose_certificates_it_takes_unless_told() {
         let service = |port, trusted: &str, asks| {
             let mut service = Service::sftp(port, Vec::new());
-            service.user_authorities = vec![Name::parse(trusted).unwrap()];
+            service.user_authorities = vec![Name::parse(trusted).unwrap().into()];
             service.tls.authorities = service.user_authorities.clone();
             service.tls.client_certificates = asks;
             Some(Spec::Service(service))
@@ -191,7 +149,7 @@ mod tests {
             let now = service(23, trusted, asks);
             let plain = target(&key, was.as_ref(), now.as_ref(), false);
             assert_eq!(plain.spec, service(22, trusted, asks));
-            assert!(plain.left.contains(&"authorities"));
+            assert!(plain.left.contains(&"authorities".to_owned()));
             assert_eq!(target(&key, was.as_ref(), now.as_ref(), true).spec, was);
         }
     }
@@ -246,8 +204,8 @@ mod tests {
             let Some(Spec::Authority(made_of)) = &made.spec else {
                 panic!("the authority is gone: {made:?}");
             };
-            assert_eq!(made_of.revocation_lists.iter().collect::<Vec<_>>(), lists);
-            assert_eq!(made.left.contains(&"revocation_lists"), is_told);
+            assert_eq!(made_of.crls.iter().collect::<Vec<_>>(), lists);
+            assert_eq!(made.left.contains(&"crls".to_owned()), is_told);
         }
     }
 

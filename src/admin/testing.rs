@@ -101,6 +101,8 @@ impl FakeCluster {
                 Err(ProposeError::RequestReused { request })
             };
         }
+        // As in a real cluster, what is applied is decoded from the log.
+        let command = Catalog::decode_command(&Catalog::encode_command(&command.clone().encode())).unwrap();
         let mut state = self.state.lock().unwrap();
         state.1 += 1;
         let revision = state.1;
@@ -108,7 +110,7 @@ impl FakeCluster {
             revision,
             feature_level: self.feature_level.load(Ordering::SeqCst),
         };
-        let argosy_cluster::Applied { outcome, changes } = state.0.apply(context, command);
+        let argosy_cluster::Applied { outcome, changes } = state.0.apply(context, &command);
         let mut rows = self.rows.lock().unwrap();
         for change in changes {
             match change.value {

@@ -12,7 +12,6 @@ use tokio::task::JoinHandle;
 
 use super::limits;
 use super::port::ClusterPort;
-use super::shapes::kinds;
 use crate::catalog::{Kind, ObjectKey, View};
 
 /// How long the two sides of a watch may keep each other waiting.
@@ -105,7 +104,7 @@ impl Changes {
         }
         let mut changed = Vec::new();
         for kind in Kind::ALL {
-            for (name, revision) in (kinds::row(kind).changed)(before, after) {
+            for (name, revision) in before.changed(after, kind) {
                 let key = ObjectKey { kind, name };
                 let went = gone.remove(&key);
                 changed.push((revision.or(went).unwrap_or(after.revision), key));
@@ -165,6 +164,7 @@ mod tests {
     use crate::catalog::{Durability, Object, Storage};
     use crate::clock::UnixMillis;
     use crate::ids::Name;
+    use crate::units::ByteSize;
 
     fn storage(view: &View, name: &str, revision: u64) -> View {
         let mut next = view.clone();
@@ -172,11 +172,11 @@ mod tests {
         let object = Object {
             name: Name::parse(name).unwrap(),
             spec: Storage {
-                root: format!("/{revision}").into_bytes(),
+                root: format!("/{revision}"),
                 durability: Durability::Strict,
-                keep_interrupted: true,
-                reserve_bytes: 0,
-                ignores_case: false,
+                keep_partial_uploads: true,
+                reserve: ByteSize(0),
+                case_insensitive: false,
             },
             revision,
             changed_by: "anna".to_owned(),

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use ipnet::IpNet;
 
-use crate::catalog::view::Shelf;
-use crate::catalog::{Ban, BanTarget, Latest, Object, Settings, View};
+use crate::catalog::ObjectMap;
+use crate::catalog::{Ban, BanTarget, Latest, Network, Object, Settings, View};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 use crate::session::Session;
@@ -65,7 +65,7 @@ pub struct Bans {
     /// Of their prefixes: an address is looked up once for each, and not held against every ban.
     lengths: BTreeSet<u8>,
     accounts: HashMap<Name, Vec<Kept>>,
-    allow: Vec<IpNet>,
+    allow: Vec<Network>,
 }
 
 impl Bans {
@@ -128,7 +128,7 @@ impl Bans {
 
 /// The bans of the latest view that was asked about; made anew only when bans or settings have changed.
 #[derive(Debug, Default)]
-pub struct LatestBans(pub(super) Latest<(Shelf<Ban>, Shelf<Settings>), Bans>);
+pub struct LatestBans(pub(super) Latest<(ObjectMap<Ban>, ObjectMap<Settings>), Bans>);
 
 impl LatestBans {
     /// The bans of `view`.

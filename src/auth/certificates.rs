@@ -125,7 +125,7 @@ pub(super) fn holds(
     };
     let trusted = service.spec.user_authorities.iter();
     let mut signers = trusted
-        .filter_map(|name| view.authorities.get(name).map(|object| &object.spec))
+        .filter_map(|name| view.authorities.get(name.name()).map(|object| &object.spec))
         .filter(|authority| {
             authority.kind == AuthorityKind::SshUser && authority.keys.contains(&certified.authority_key)
         })

@@ -153,8 +153,8 @@ impl Authenticator {
         let is_over = account
             .spec
             .password_state
-            .is_over(kept.age_days_max, self.inner.clock.now());
-        if account.spec.fixed.contains(&OwnCredential::Password) && !is_over {
+            .is_over(kept.max_age, self.inner.clock.now());
+        if account.spec.locked_credentials.contains(&OwnCredential::Password) && !is_over {
             let complaint = "is not taken: only an administrator changes the password of this account";
             return Err(NotChanged::Rules(vec![complaint.to_owned()]));
         }
@@ -177,7 +177,7 @@ impl Authenticator {
         };
         let now = self.inner.clock.now();
         let spec = Account {
-            password_state: account.spec.password_state.renewed(before, now, kept.former_kept),
+            password_state: account.spec.password_state.renewed(before, now, kept.history_count),
             password: Some(hash),
             ..account.spec.clone()
         };

@@ -4,8 +4,9 @@ use std::time::Duration;
 use super::*;
 use crate::auth::hash_password;
 use crate::auth::tests::{HERE, NOW, World, account, with_password};
-use crate::catalog::{AuthorizedKey, PasswordRules, PasswordState, Proofs, Settings, View};
+use crate::catalog::{AuthorizedKey, PasswordRules, PasswordState, RequiredAuth, Settings, View};
 use crate::clock::UnixMillis;
+use crate::units::TimeSpan;
 
 const DAY: i64 = 24 * 3600 * 1000;
 
@@ -86,7 +87,7 @@ impl World {
 
     fn rules(&self, passwords: PasswordRules) {
         self.settings(Settings {
-            login_delay_millis: 0,
+            login_delay: TimeSpan::millis(0),
             passwords,
             ..Settings::default()
         });
@@ -121,7 +122,7 @@ async fn a_password_that_must_be_changed_lets_in_only_after_it_was() {
 
 #[tokio::test]
 async fn a_password_that_is_too_old_must_be_changed() {
-    let check = |changed_at: Option<i64>, days_max: Option<u32>, must: bool| async move {
+    let check = |changed_at: Option<i64>, days_max: Option<u64>, must: bool| async move {
         let state = PasswordState {
             changed_at: changed_at.map(|days| UnixMillis(NOW.0 - days * DAY)),
             ..PasswordState::default()
@@ -132,7 +133,7 @@ async fn a_password_that_is_too_old_must_be_changed() {
         };
         let (world, _) = world(account, false);
         world.rules(PasswordRules {
-            age_days_max: days_max,
+            max_age: days_max.map(TimeSpan::days),
             ..PasswordRules::default()
         });
         let proven = world.prove("a secret").await.unwrap();
@@ -157,9 +158,9 @@ async fn a_new_password_keeps_every_rule_and_is_none_of_the_former() {
     };
     let (world, catalog) = world(account, false);
     world.rules(PasswordRules {
-        length_min: 10,
-        entropy_bits_min: 30,
-        former_kept: 1,
+        min_length: 10,
+        min_entropy: 30,
+        history_count: 1,
         ..PasswordRules::default()
     });
     for (new, words) in [
@@ -197,7 +198,7 @@ async fn where_a_key_must_be_proven_too_the_password_alone_changes_nothing() {
         expires_at: None,
     };
     let account = Account {
-        proofs: Proofs::PasswordAndKey,
+        required_auth: RequiredAuth::PasswordAndKey,
         keys: vec![key(&public)],
         ..must_change("first secret")
     };
@@ -274,10 +275,10 @@ async fn a_node_without_a_confirmed_leader_lets_nobody_in_once_it_is_stale() {
     world
         .authenticator
         .refuse_when_older(Arc::new(move || *source.lock().unwrap()));
-    let limit = |seconds: Option<u32>| {
+    let limit = |seconds: Option<u64>| {
         world.settings(Settings {
-            login_delay_millis: 0,
-            staleness_max_seconds: seconds,
+            login_delay: TimeSpan::millis(0),
+            max_staleness: seconds.map(TimeSpan::secs),
             ..Settings::default()
         });
     };

@@ -107,7 +107,11 @@ impl Authenticator {
 fn trusted_by<'a>(view: &'a View, service: &'a Service) -> impl Iterator<Item = (&'a Name, &'a Authority)> {
     let named = service.tls.authorities.iter();
     named
-        .filter_map(|name| view.authorities.get(name).map(|object| (name, &object.spec)))
+        .filter_map(|name| {
+            view.authorities
+                .get(name.name())
+                .map(|object| (name.name(), &object.spec))
+        })
         .filter(|(_, authority)| authority.kind == AuthorityKind::TlsClient)
 }
 
@@ -128,7 +132,7 @@ pub(super) fn trusted(
     let authorities: Vec<&Authority> = trusted_by(view, &service.spec)
         .map(|(_, authority)| authority)
         .collect();
-    let lists = || authorities.iter().flat_map(|authority| &authority.revocation_lists);
+    let lists = || authorities.iter().flat_map(|authority| &authority.crls);
     let is_revoked = |(issuer, serial): &(Vec<u8>, Vec<u8>)| lists().any(|list| list.revokes(issuer, serial));
     let anchors = authorities.iter().flat_map(|authority| &authority.certificates);
     let anchors = anchors.filter_map(Certificate::facts);

@@ -212,7 +212,7 @@ pub(super) fn is_translated(address: Ipv6Addr) -> bool {
 }
 
 fn is_fresh(count: Count, settings: &Settings, now: Instant) -> bool {
-    now.duration_since(count.last) < Duration::from_secs(settings.login_memory_seconds.into())
+    now.duration_since(count.last) < settings.failure_window.0
 }
 
 /// Doubles with each failure, up to the maximum; forgotten after the memory.
@@ -222,8 +222,8 @@ fn earned(count: Count, settings: &Settings, now: Instant) -> Duration {
     }
     let failures = count.failures.saturating_add(count.elsewhere);
     let doublings = failures.saturating_sub(1).min(31);
-    let millis = u64::from(settings.login_delay_millis) << doublings;
-    Duration::from_millis(millis.min(settings.login_delay_max_millis.into()))
+    let delay = settings.login_delay.0.saturating_mul(1 << doublings);
+    delay.min(settings.max_login_delay.0)
 }
 
 #[cfg(test)]

@@ -5,12 +5,10 @@
 
 use std::net::IpAddr;
 
-use ipnet::IpNet;
-
 use super::bans::Bans;
 use super::password::digest;
 use super::{certificates, client_certificates, hours};
-use crate::catalog::{Account, Object, Proofs, Service, View, inherit};
+use crate::catalog::{Account, Network, Object, RequiredAuth, Service, View, inherit};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 use crate::session::{CloseReason, Credential, Session};
@@ -48,7 +46,7 @@ pub fn judge_among(
     let credential = &session.principal.credential;
     standing(&account.spec, from, now)
         .and_then(|()| scene.credential_holds(&account.name, &account.spec, credential))
-        .and_then(|()| enough(account.spec.proofs, credential))
+        .and_then(|()| enough(account.spec.required_auth, credential))
         // A session is itself a use: what counts is whether the account was forgotten before it began.
         .and_then(|()| in_use(view, &account, session.started_at))
         .map_err(revoked)?;
@@ -62,7 +60,7 @@ pub fn judge_among(
     if !service.spec.is_enabled_on(node) {
         return Err(CloseReason::ServiceOff);
     }
-    session.counts(account.spec.sessions_max.is_some());
+    session.counts(account.spec.max_sessions.is_some());
     session.held();
     Ok(())
 }
@@ -76,7 +74,7 @@ pub(super) fn standing(account: &Account, from: IpAddr, now: UnixMillis) -> Resu
         return Err("the account has expired".to_owned());
     }
     let from = from.to_canonical();
-    if !within(&account.sources, from) {
+    if !within(&account.allowed_networks, from) {
         return Err(format!("the account may not be used from {from}"));
     }
     hours::within(&account.restrictions.hours, now).map_err(|why| format!("the account may not be used now: {why}"))
@@ -85,13 +83,14 @@ pub(super) fn standing(account: &Account, from: IpAddr, now: UnixMillis) -> Resu
 /// Whether the account was used, or changed, lately enough before `at`.
 fn in_use(view: &View, account: &Object<Account>, at: UnixMillis) -> Result<(), String> {
     let settings = view.settings.get(crate::catalog::settings::SETTINGS_NAME);
-    let Some(days_max) = settings.and_then(|settings| settings.spec.inactive_days_max) else {
+    let Some(max_inactivity) = settings.and_then(|settings| settings.spec.max_inactivity) else {
         return Ok(());
     };
+    let days_max = max_inactivity.signed_millis() / MILLIS_OF_DAY;
     let day_of = |moment: UnixMillis| moment.0.div_euclid(MILLIS_OF_DAY);
     let seen = view.seen.get(&account.name).map_or(i64::MIN, |day| i64::from(*day));
     let last = seen.max(day_of(account.changed_at));
-    if day_of(at).saturating_sub(last) > i64::from(days_max) {
+    if day_of(at).saturating_sub(last) > days_max {
         return Err(format!(
             "nobody has used the account for over {days_max} days; changing it makes it usable again"
         ));
@@ -107,7 +106,7 @@ fn admitted(
     from: IpAddr,
     now: UnixMillis,
 ) -> Result<(), String> {
-    if !within(&service.sources, from) {
+    if !within(&service.allowed_networks, from) {
         return Err(format!("the service may not be used from {from}"));
     }
     hours::within(&service.restrictions.hours, now).map_err(|why| format!("the service may not be used now: {why}"))?;
@@ -115,8 +114,11 @@ fn admitted(
     if for_all || service.accounts.contains(&account.name) {
         return Ok(());
     }
-    let is_member = inherit::groups(view, &account.spec)
-        .is_ok_and(|groups| groups.iter().any(|group| service.groups.contains(&group.name)));
+    let is_member = inherit::groups(view, &account.spec).is_ok_and(|groups| {
+        groups
+            .iter()
+            .any(|group| service.groups.iter().any(|listed| *listed == group.name))
+    });
     if is_member {
         return Ok(());
     }
@@ -124,23 +126,23 @@ fn admitted(
 }
 
 /// Whether `networks` hold `address`; none: any.
-fn within(networks: &[IpNet], address: IpAddr) -> bool {
+fn within(networks: &[Network], address: IpAddr) -> bool {
     networks.is_empty() || networks.iter().any(|network| network.contains(&address))
 }
 
 /// Whether what was proven is what the account asks for.
-pub(super) fn enough(proofs: Proofs, credential: &Credential) -> Result<(), String> {
+pub(super) fn enough(proofs: RequiredAuth, credential: &Credential) -> Result<(), String> {
     let (password, key) = (credential.has_password(), credential.has_key());
     match proofs {
         // Whoever made it had proven everything.
         _ if credential.token().is_some() => Ok(()),
-        Proofs::Any => Ok(()),
-        Proofs::Password if password => Ok(()),
-        Proofs::Key if key => Ok(()),
-        Proofs::PasswordAndKey if password && key => Ok(()),
-        Proofs::Password => Err("the account asks for a password".to_owned()),
-        Proofs::Key => Err("the account asks for a key".to_owned()),
-        Proofs::PasswordAndKey => Err("the account asks for a password and a key".to_owned()),
+        RequiredAuth::Any => Ok(()),
+        RequiredAuth::Password if password => Ok(()),
+        RequiredAuth::Key if key => Ok(()),
+        RequiredAuth::PasswordAndKey if password && key => Ok(()),
+        RequiredAuth::Password => Err("the account asks for a password".to_owned()),
+        RequiredAuth::Key => Err("the account asks for a key".to_owned()),
+        RequiredAuth::PasswordAndKey => Err("the account asks for a password and a key".to_owned()),
     }
 }
 

@@ -6,6 +6,7 @@ use crate::catalog::testing::object;
 use crate::catalog::{Ban, BanTarget, Group, Hours, Settings};
 use crate::ids::{Name, SessionId};
 use crate::session::{NewSession, Principal, Registry};
+use crate::units::TimeSpan;
 
 const DAY: i64 = MILLIS_OF_DAY;
 
@@ -94,32 +95,32 @@ fn a_service_takes_whom_it_names_from_where_and_when_it_says() {
     );
     check(
         NOW,
-        |view| service(view, |sftp| sftp.groups = vec![name("g")]),
+        |view| service(view, |sftp| sftp.groups = vec![name("g").into()]),
         Some("not for this account"),
     );
     let in_group = |view: &mut View| {
         let inner = Group {
-            groups: vec![name("g")],
+            groups: vec![name("g").into()],
             ..Group::default()
         };
         view.groups.insert(name("g"), object("g", Group::default()));
         view.groups.insert(name("inner"), object("inner", inner));
-        account(view, |alice| alice.groups = vec![name("inner")]);
+        account(view, |alice| alice.groups = vec![name("inner").into()]);
         service(view, |sftp| {
             sftp.accounts = vec![name("bob")];
-            sftp.groups = vec![name("g")];
+            sftp.groups = vec![name("g").into()];
         });
     };
     check(NOW, in_group, None);
     let network = |text: &str| vec![text.parse().unwrap()];
     check(
         NOW,
-        |view| service(view, |sftp| sftp.sources = network("192.0.2.0/24")),
+        |view| service(view, |sftp| sftp.allowed_networks = network("192.0.2.0/24")),
         None,
     );
     check(
         NOW,
-        |view| service(view, |sftp| sftp.sources = network("10.0.0.0/8")),
+        |view| service(view, |sftp| sftp.allowed_networks = network("10.0.0.0/8")),
         Some("from 192.0.2.1"),
     );
     check(
@@ -172,7 +173,7 @@ fn an_account_that_nobody_has_used_or_changed_for_long_lets_nobody_in() {
                 view.seen.insert(name("alice"), day);
             }
             let settings = Settings {
-                inactive_days_max: days_max,
+                max_inactivity: days_max.map(|days| TimeSpan::days(days.into())),
                 ..Settings::default()
             };
             view.settings.insert(name("cluster"), object("cluster", settings));

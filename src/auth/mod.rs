@@ -29,7 +29,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
-use crate::catalog::{AgeSource, Proofs, View, ViewSource};
+use crate::catalog::{AgeSource, RequiredAuth, View, ViewSource};
 use crate::clock::{Clock, UnixMillis};
 use crate::ids::Name;
 use crate::session::{Credential, Principal};
@@ -136,7 +136,7 @@ impl Authenticator {
         let _ = self.inner.changes.set(port);
     }
 
-    /// From now on nobody is let in while `confirmed` is above the settings' `staleness_max_seconds`; the first that
+    /// From now on nobody is let in while `confirmed` is above the settings' `max_staleness`; the first that
     /// is given stays.
     pub fn refuse_when_older(&self, confirmed: AgeSource) {
         let _ = self.inner.confirmed.set(confirmed);
@@ -269,7 +269,7 @@ impl Authenticator {
         let scene = self.scene(&view, service, from);
         self.fresh()?;
         scene.may_sign_in(&account).map_err(Refused::because)?;
-        if account.spec.proofs == Proofs::Key {
+        if account.spec.required_auth == RequiredAuth::Key {
             return Err(Refused::because(
                 "the account signs in by key, passwords are not looked at",
             ));
@@ -293,7 +293,8 @@ impl Authenticator {
         let inner = &self.inner;
         let view = (inner.views)();
         let may_sign_in = view.account(claimed).is_some_and(|account| {
-            account.spec.proofs != Proofs::Key && self.scene(&view, service, from).may_sign_in(&account).is_ok()
+            account.spec.required_auth != RequiredAuth::Key
+                && self.scene(&view, service, from).may_sign_in(&account).is_ok()
         });
         may_sign_in
             && self.fresh().is_ok()

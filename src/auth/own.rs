@@ -94,8 +94,8 @@ pub fn fingerprint_of(key: &AuthorizedKey) -> String {
 
 /// Whether `own` may be changed by the account itself.
 pub fn may_change_own(account: &Account, own: OwnCredential) -> Result<(), NotOwn> {
-    if account.fixed.contains(&own) {
-        let what = own.word();
+    if account.locked_credentials.contains(&own) {
+        let what = own.as_str();
         let text = format!("An administrator keeps the {what} of this account: ask one for a change");
         return Err(NotOwn::Forbidden(text));
     }

@@ -3,7 +3,7 @@ use std::net::SocketAddr;
 use super::*;
 use crate::auth::change::ChangeOwnAccount;
 use crate::auth::tests::{HERE, NOW, World, account};
-use crate::catalog::{Proofs, TokenRights, View};
+use crate::catalog::{RequiredAuth, TokenRights, View};
 use crate::path::VirtualPath;
 use crate::session::{NewSession, Registry};
 
@@ -154,8 +154,8 @@ async fn a_token_lets_in_whatever_the_account_must_prove_and_ends_with_what_it_s
         let session = own.session(principal);
         let judged = |own: &Own| own.world.authenticator.judge_new(session.session(), "node-1");
         assert_eq!(judged(&own), Ok(()));
-        for proofs in [Proofs::Password, Proofs::Key, Proofs::PasswordAndKey] {
-            own.change(|alice| alice.proofs = proofs);
+        for proofs in [RequiredAuth::Password, RequiredAuth::Key, RequiredAuth::PasswordAndKey] {
+            own.change(|alice| alice.required_auth = proofs);
             assert_eq!(judged(&own), Ok(()), "{proofs:?}");
         }
         own.change(|alice| alice.enabled = false);
@@ -266,12 +266,12 @@ async fn an_account_changes_its_keys_and_tokens_also_while_others_change_it_but_
 #[tokio::test]
 async fn what_an_administrator_keeps_the_account_does_not_change() {
     let own = Own::with(Account {
-        fixed: vec![OwnCredential::Tokens],
+        locked_credentials: vec![OwnCredential::Tokens],
         ..with_key()
     });
     let refused = own.make("laptop", None).await;
     assert!(matches!(refused, Err(NotOwn::Forbidden(_))), "{refused:?}");
-    own.change(|alice| alice.fixed = vec![OwnCredential::Keys]);
+    own.change(|alice| alice.locked_credentials = vec![OwnCredential::Keys]);
     own.make("laptop", None).await.unwrap();
 }
 

@@ -10,7 +10,7 @@ use russh::keys::{Certificate, PublicKey};
 use super::judge::{self, Scene};
 use super::throttle::{KeptOut, Proof};
 use super::{Authenticator, Refused, certificates, keys};
-use crate::catalog::{Proofs, View};
+use crate::catalog::{RequiredAuth, View};
 use crate::ids::Name;
 use crate::session::{CertifiedKey, CloseReason, Credential, Principal, Session};
 
@@ -108,9 +108,9 @@ impl Authenticator {
             account: account.name.clone(),
             credential,
         };
-        match judge::enough(account.spec.proofs, &proven.credential) {
+        match judge::enough(account.spec.required_auth, &proven.credential) {
             Ok(()) => Ok(Joined::Enough(proven)),
-            Err(_) if account.spec.proofs == Proofs::PasswordAndKey => {
+            Err(_) if account.spec.required_auth == RequiredAuth::PasswordAndKey => {
                 let missing = if proven.credential.has_key() {
                     Missing::Password
                 } else {
@@ -155,7 +155,7 @@ pub(super) fn admitted(scene: &Scene<'_>, claimed: &str, credential: Credential)
         .view
         .account(claimed)
         .ok_or_else(|| Refused::because("there is no such account"))?;
-    if account.spec.proofs == Proofs::Password {
+    if account.spec.required_auth == RequiredAuth::Password {
         return Err(Refused::because(
             "the account signs in by password, keys are not looked at",
         ));

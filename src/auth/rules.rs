@@ -30,17 +30,17 @@ const COMMON_WORDS: [&str; 20] = [
 pub fn complaints(rules: &PasswordRules, password: &str, account: &str) -> Vec<String> {
     let mut complaints = Vec::new();
     let length = password.chars().count();
-    if length < rules.length_min as usize {
+    if length < rules.min_length as usize {
         complaints.push(format!(
             "has {length} characters, at least {} are needed",
-            rules.length_min
+            rules.min_length
         ));
     }
     let bits = entropy_bits(password, account);
-    if bits < rules.entropy_bits_min {
+    if bits < rules.min_entropy {
         complaints.push(format!(
             "is guessed too easily: some {bits} bits of entropy, at least {} are needed; use more and different words",
-            rules.entropy_bits_min
+            rules.min_entropy
         ));
     }
     complaints
@@ -48,7 +48,7 @@ pub fn complaints(rules: &PasswordRules, password: &str, account: &str) -> Vec<S
 
 /// The complaint about one that was used before.
 pub fn used_before(rules: &PasswordRules) -> String {
-    match rules.former_kept {
+    match rules.history_count {
         0 => "is the present one".to_owned(),
         kept => format!("is the present one or one of the last {kept} before it"),
     }
@@ -56,7 +56,7 @@ pub fn used_before(rules: &PasswordRules) -> String {
 
 /// The hashes that a new password may not match: the present one and as many former ones as the rules keep.
 pub fn earlier<'a>(rules: &PasswordRules, account: &'a Account) -> impl Iterator<Item = &'a PasswordHash> {
-    let former = account.password_state.former.iter().take(rules.former_kept as usize);
+    let former = account.password_state.former.iter().take(rules.history_count as usize);
     account.password.iter().chain(former)
 }
 
@@ -72,10 +72,10 @@ pub fn must_change(view: &View, account: &Object<Account>, now: UnixMillis) -> O
         return Some("the password must be changed".to_owned());
     }
     let settings = view.settings.get(crate::catalog::settings::SETTINGS_NAME)?;
-    let days_max = settings.spec.passwords.age_days_max?;
+    let max_age = settings.spec.passwords.max_age?;
     state
-        .is_over(Some(days_max), now)
-        .then(|| format!("the password is older than {days_max} days and must be changed"))
+        .is_over(Some(max_age), now)
+        .then(|| format!("the password is older than {max_age} and must be changed"))
 }
 
 /// The estimate, in whole bits.
@@ -154,10 +154,10 @@ mod tests {
     #[test]
     fn every_broken_rule_is_told() {
         let rules = PasswordRules {
-            length_min: 10,
-            entropy_bits_min: 40,
-            age_days_max: None,
-            former_kept: 0,
+            min_length: 10,
+            min_entropy: 40,
+            max_age: None,
+            history_count: 0,
         };
         assert_eq!(complaints(&rules, "tkvx wpzb Qj5", "alice"), Vec::<String>::new());
         let both = complaints(&rules, "password", "alice");

@@ -6,6 +6,7 @@ use super::*;
 use crate::catalog::{Account, AuthorizedKey, Object, PasswordHash, Service, Settings};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
+use crate::units::TimeSpan;
 use russh::keys::PublicKey;
 
 pub(super) const HERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 1));
@@ -24,8 +25,8 @@ pub(super) fn account() -> Account {
         keys: Vec::new(),
         home: None,
         mounts: Vec::new(),
-        sources: Vec::new(),
-        sessions_max: None,
+        allowed_networks: Vec::new(),
+        max_sessions: None,
         ..Account::default()
     }
 }
@@ -46,7 +47,7 @@ impl World {
         };
         world.put(account);
         world.settings(Settings {
-            login_delay_millis: 0,
+            login_delay: TimeSpan::millis(0),
             ..Settings::default()
         });
         world
@@ -133,7 +134,7 @@ async fn an_account_that_may_not_sign_in_is_refused_though_the_password_is_right
         ),
         (
             Account {
-                sources: vec!["10.0.0.0/8".parse().unwrap()],
+                allowed_networks: vec!["10.0.0.0/8".parse().unwrap()],
                 ..account.clone()
             },
             "192.0.2.1",
@@ -191,7 +192,7 @@ async fn only_a_login_that_will_hold_is_spared_its_hash() {
     };
     assert!(is_spared(HERE));
     world.put(Account {
-        sources: vec!["192.0.2.0/24".parse().unwrap()],
+        allowed_networks: vec!["192.0.2.0/24".parse().unwrap()],
         ..good.clone()
     });
     assert!(is_spared(HERE) && !is_spared([10, 0, 0, 1].into()));
@@ -206,7 +207,7 @@ async fn only_a_login_that_will_hold_is_spared_its_hash() {
         .authenticator
         .refuse_when_older(Arc::new(|| Duration::from_secs(61)));
     world.settings(Settings {
-        staleness_max_seconds: Some(60),
+        max_staleness: Some(TimeSpan::secs(60)),
         ..Settings::default()
     });
     assert!(!is_spared(HERE));
@@ -216,7 +217,7 @@ async fn only_a_login_that_will_hold_is_spared_its_hash() {
 async fn a_right_password_earns_the_delay_of_a_wrong_one_where_the_service_is_not_for_the_account() {
     let world = World::with(with_password("secret"));
     world.settings(Settings {
-        login_delay_millis: 1,
+        login_delay: TimeSpan::millis(1),
         ..Settings::default()
     });
     world.password("alice", "secret").await.unwrap();
@@ -259,7 +260,7 @@ async fn who_hangs_up_while_the_password_is_hashed_has_guessed_all_the_same() {
 async fn failed_tries_wait_longer_each_time() {
     let world = World::with(with_password("secret"));
     let settings = Settings {
-        login_delay_millis: 5,
+        login_delay: TimeSpan::millis(5),
         ..Settings::default()
     };
     world.settings(settings);
@@ -392,11 +393,11 @@ mod judging {
             ..good.clone()
         };
         let far = Account {
-            sources: vec!["10.0.0.0/8".parse().unwrap()],
+            allowed_networks: vec!["10.0.0.0/8".parse().unwrap()],
             ..good.clone()
         };
         let near = Account {
-            sources: vec!["192.0.2.0/24".parse().unwrap()],
+            allowed_networks: vec!["192.0.2.0/24".parse().unwrap()],
             ..good.clone()
         };
         for (credential, account, word) in [

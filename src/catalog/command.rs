@@ -2,14 +2,15 @@
 
 use std::net::IpAddr;
 
-use super::administrator::Role;
-use super::held::Holding;
-use super::view::{ObjectKey, Spec};
+use serde::{Deserialize, Serialize};
+
+use super::{EphemeralOp, ObjectKey, Rejection, Spec};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 
 /// A change, with who asks for it. Time, names, salts and hashes are fixed by the proposer.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Command {
     /// Who asks, and by which credential; judged again in apply.
     pub actor: Actor,
@@ -22,7 +23,8 @@ pub struct Command {
 }
 
 /// Who asks for a change.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Actor {
     /// The system's root on a node, through the local socket, `init` or the node's own tasks.
     Root {
@@ -36,6 +38,7 @@ pub enum Actor {
         /// The token's name.
         token: Name,
         /// SHA-256 of the secret that was shown, so that a secret that was replaced since counts no more.
+        #[serde(with = "hex")]
         secret_hash: [u8; 32],
     },
     /// An account for itself, after it proved who it is: it may change its own password, keys and
@@ -47,23 +50,30 @@ pub enum Actor {
 }
 
 /// Several changes that are made together or not at all.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct Transaction {
     /// What must hold before.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub expected: Vec<(ObjectKey, Expected)>,
-    /// Objects to make or replace.
+    /// Objects to create or replace. [`Command::encode`] encodes them separately.
+    #[serde(skip)]
     pub puts: Vec<(Name, Spec)>,
     /// Objects to remove; it is no error if one is not there, unless expected otherwise.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub deletes: Vec<ObjectKey>,
     /// Accounts that were used on a day (days since 1970-01-01 UTC); only the nodes themselves report it. No
     /// revision, no history; names that do not exist are passed over.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub seen: Vec<(Name, u32)>,
     /// Locks and ends of web sessions, which an account changes for itself. No revision, no history.
-    pub held: Vec<Holding>,
+    #[serde(rename = "ephemeral", skip_serializing_if = "Vec::is_empty")]
+    pub held: Vec<EphemeralOp>,
 }
 
 /// What must hold of an object before a transaction.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum Expected {
     /// It must not exist (`If-None-Match: *`).
     Absent,
@@ -74,81 +84,21 @@ pub enum Expected {
 }
 
 /// What a command did.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Outcome {
     /// Everything was changed; the objects' revision is the command's.
     Applied,
     /// Nothing was changed.
-    Refused(Refusal),
+    Rejected(Rejection),
 }
 
-/// Why nothing was changed. It is kept with the request, its words too, and so is part of the state: other words need a
-/// higher feature level.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Refusal {
-    /// An expectation does not hold (412).
-    Stale {
-        /// Of which object.
-        key: ObjectKey,
-        /// Its revision now; `None`: it does not exist.
-        current: Option<u64>,
-    },
-    /// A put refers to an object that is not there (422).
-    Dangling {
-        /// Which object refers.
-        from: ObjectKey,
-        /// To what.
-        to: ObjectKey,
-    },
-    /// A delete would leave a reference behind (409).
-    InUse {
-        /// What was to be deleted.
-        key: ObjectKey,
-        /// Who refers to it.
-        by: ObjectKey,
-    },
-    /// The actor may not, or no longer, do this (403).
-    Forbidden {
-        /// What is missing.
-        reason: String,
-    },
-    /// Another lock is in the way (423).
-    Locked {
-        /// Which.
-        token: u128,
-    },
-    /// The objects contradict each other (422): two services on one port, the last owner removed.
-    Invalid {
-        /// What is wrong and what to do.
-        reason: String,
-    },
-}
-
-impl std::fmt::Display for Refusal {
+impl std::fmt::Display for Actor {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Stale {
-                key,
-                current: Some(revision),
-            } => {
-                write!(
-                    f,
-                    "{key} was changed meanwhile: its revision is {revision}; read it again and repeat the change"
-                )
-            }
-            Self::Stale { key, current: None } => write!(f, "{key} does not exist"),
-            Self::Dangling { from, to } => write!(f, "{from} refers to {to}, which does not exist; make that first"),
-            Self::InUse { key, by } => write!(f, "{key} is in use by {by}; change that first"),
-            Self::Locked { .. } => f.write_str("another lock is in the way; wait for its end"),
-            Self::Forbidden { reason } | Self::Invalid { reason } => f.write_str(reason),
+            Self::Root { node } => write!(f, "root@{node}"),
+            Self::Administrator { name, .. } => write!(f, "{name}"),
+            Self::Account { name } => write!(f, "account {name}"),
         }
-    }
-}
-
-/// The role that a change of `kind` needs.
-pub fn role_needed(kind: super::Kind) -> Role {
-    match kind {
-        super::Kind::Account | super::Kind::Group | super::Kind::Ban => Role::Operator,
-        _ => Role::Owner,
     }
 }

@@ -5,8 +5,7 @@
 use std::sync::Arc;
 
 use super::limits::INHERITED_MAX;
-use super::view::{Object, Shelf, View};
-use super::{AccessRole, Account, Group};
+use super::{Account, Group, Object, ObjectMap, Ref, Role, View};
 use crate::ids::Name;
 
 /// More than [`INHERITED_MAX`] are inherited. Whoever decides must then refuse: among those left out may be the one
@@ -23,8 +22,8 @@ pub fn groups<'a>(view: &'a View, account: &Account) -> Result<Vec<&'a Arc<Objec
 /// The roles `named` with all that they include, breadth first, each once.
 pub fn roles<'a, 'n>(
     view: &'a View,
-    named: impl Iterator<Item = &'n Name>,
-) -> Result<Vec<&'a Arc<Object<AccessRole>>>, TooMany> {
+    named: impl Iterator<Item = &'n Ref<Role>>,
+) -> Result<Vec<&'a Arc<Object<Role>>>, TooMany> {
     breadth_first(&view.roles, named, |role| &role.roles)
 }
 
@@ -38,15 +37,15 @@ pub fn is_bounded(view: &View, account: &Account) -> bool {
     roles(view, account.roles.iter()).is_ok() && roles(view, of_groups).is_ok()
 }
 
-fn breadth_first<'a, 'n, T>(
-    shelf: &'a Shelf<T>,
-    named: impl Iterator<Item = &'n Name>,
-    further: impl Fn(&'a T) -> &'a [Name],
+fn breadth_first<'a, 'n, T: 'n>(
+    objects: &'a ObjectMap<T>,
+    named: impl Iterator<Item = &'n Ref<T>>,
+    further: impl Fn(&'a T) -> &'a [Ref<T>],
 ) -> Result<Vec<&'a Arc<Object<T>>>, TooMany> {
     let mut found: Vec<&'a Arc<Object<T>>> = Vec::new();
     let add = |found: &mut Vec<&'a Arc<Object<T>>>, name: &Name| {
         // The catalog keeps references whole: a name that is not there is of an object that was just removed with it.
-        let Some(object) = shelf.get(name) else { return Ok(()) };
+        let Some(object) = objects.get(name) else { return Ok(()) };
         if found.iter().any(|known| Arc::ptr_eq(known, object)) {
             return Ok(());
         }
@@ -83,7 +82,7 @@ mod tests {
         let mut view = View::default();
         for (group, of) in groups {
             let spec = Group {
-                groups: of.iter().map(|of| name(of)).collect(),
+                groups: of.iter().map(|of| name(of).into()).collect(),
                 ..Group::default()
             };
             let object = Object {
@@ -100,7 +99,7 @@ mod tests {
 
     fn of(names: &[&str]) -> Account {
         Account {
-            groups: names.iter().map(|group| name(group)).collect(),
+            groups: names.iter().map(|group| name(group).into()).collect(),
             ..Account::default()
         }
     }

@@ -14,8 +14,8 @@ pub const SOURCES_MAX: usize = 200;
 pub const KEY_BYTES_MAX: usize = 16 * 1024;
 /// Bytes of a comment, a description or a banner.
 pub const TEXT_BYTES_MAX: usize = 4 * 1024;
-/// Characters of the name that a service's pages for people show.
-pub const PORTAL_NAME_CHARACTERS_MAX: usize = 100;
+/// The highest value of a limit on sessions or connections.
+pub const CONNECTIONS_MAX: u32 = 1_000_000;
 /// Puts and deletes in one transaction.
 pub const STEPS_MAX: usize = 10_000;
 /// Per-node differences of an object.

@@ -1,69 +1,36 @@
-//! WHAT is replicated: objects, the transactions that change them, and the view that everybody reads.
+//! The replicated configuration: resource definitions, the commands that change them, and the view that readers use.
 //!
-//! Pure: no I/O, no clock, no randomness. How commands reach every node is left to the cluster crate; what a view
-//! permits, to `access`; JSON, to `admin`.
+//! This module does no I/O and reads no clock. The cluster crate replicates it, and `admin` exposes it as an API.
 
-pub mod account;
-pub mod account_token;
-pub mod accounts;
-pub mod administrator;
-pub mod api_token;
+pub mod account_store;
 pub mod apply;
-pub mod authority;
-pub mod ban;
-pub mod certificate;
-mod coherence;
+pub mod codec;
 pub mod command;
-pub mod deleted;
-pub mod group;
-pub mod held;
+pub mod ephemeral;
+pub mod feature_level;
+pub mod fields;
 pub mod history;
-pub mod host_key;
 pub mod inherit;
-mod latest;
-pub(crate) mod level;
 pub mod limits;
-pub mod pattern;
-pub mod rare;
-pub mod restrictions;
-pub mod role;
-pub mod service;
-mod service_ftp;
-mod service_http;
-pub mod service_tls;
-pub mod settings;
-pub mod storage;
-pub mod stored;
+mod memo;
+pub mod rejection;
+pub mod resource;
+mod resources;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 pub mod testing;
+pub mod tombstones;
 pub mod view;
 
-pub use account::{
-    Account, AuthorizedKey, CertificateRule, Grant, Mount, Operation, Operations, PasswordHash, PasswordState, Proofs,
-    Reach,
-};
-pub use account_token::{AccountToken, OwnCredential, TokenRights, TokenScope};
-pub use accounts::Accounts;
-pub use administrator::{Administrator, Role};
-pub use api_token::ApiToken;
+pub use account_store::Accounts;
 pub use apply::Catalog;
-pub use authority::{Authority, AuthorityKind, RevocationSource};
-pub use ban::{Ban, BanTarget};
-pub use certificate::{Certificate, CertificateKey, Issued, Requested};
-pub use command::{Actor, Command, Expected, Outcome, Refusal, Transaction};
-pub use deleted::Deleted;
-pub use group::Group;
-pub use held::{Held, Holding, Lock, Place, SignedOut};
-pub use host_key::HostKey;
-pub use latest::Latest;
-pub use pattern::Pattern;
-pub use restrictions::{Hours, Restrictions};
-pub use role::AccessRole;
-pub use service::{Service, ServiceKind, ServiceOverride, SshPolicy, SshSettings};
-pub use service_ftp::{DataPeer, FtpSettings, PassiveAddress, PassiveNetwork};
-pub use service_http::HttpSettings;
-pub use service_tls::{ClientCertificates, TlsSettings, TlsVersion};
-pub use settings::{PasswordRules, Settings, Throttle};
-pub use storage::{Durability, Storage};
-pub use view::{AgeSource, Kind, Object, ObjectKey, Spec, View, ViewSource};
+pub use codec::EncodedCommand;
+pub use command::{Actor, Command, Expected, Outcome, Transaction};
+pub use ephemeral::{EphemeralOp, EphemeralState, Lock, SignedOut, StoragePath};
+pub use fields::*;
+pub use memo::Latest;
+pub use rejection::{Denial, Rejection, Violation};
+pub use resource::{FieldError, KindInfo, Registered, Resource};
+pub use resources::*;
+pub use tombstones::Deleted;
+pub use view::{AgeSource, Object, ObjectKey, ObjectMap, ViewSource};

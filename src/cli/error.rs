@@ -33,7 +33,8 @@ pub enum Exit {
 }
 
 /// A failed command.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
 pub struct CliError {
     /// How the command ends.
     pub exit: Exit,
@@ -43,18 +44,6 @@ pub struct CliError {
     pub source: Option<Box<dyn Error + Send + Sync>>,
     /// The HTTP status, where a node answered.
     pub status: Option<u16>,
-}
-
-impl std::fmt::Display for CliError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.message)
-    }
-}
-
-impl Error for CliError {
-    fn source(&self) -> Option<&(dyn Error + 'static)> {
-        self.source.as_deref().map(|source| source as &(dyn Error + 'static))
-    }
 }
 
 impl CliError {
@@ -71,6 +60,11 @@ impl CliError {
     /// Refused or failed.
     pub fn failed(message: impl Into<String>) -> Self {
         Self::new(Exit::Failed, message)
+    }
+
+    /// Reports an error of another module as a failure, with that error's message.
+    pub fn other(error: impl std::fmt::Display) -> Self {
+        Self::failed(error.to_string())
     }
 
     /// Called in a way that makes no sense.

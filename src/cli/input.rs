@@ -1,17 +1,14 @@
-//! What comes in other than by arguments: passwords, tokens, key files, times. Secrets never stand in argv.
+//! What comes in other than by arguments: passwords, tokens, key files. Secrets never stand in argv.
 
 use std::io::{BufRead, Read};
 use std::path::Path;
-use std::time::Duration;
 
 use clap::Args;
-use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
 use super::error::CliError;
 use super::limits::{FILE_BYTES_MAX, SECRET_BYTES_MAX};
-use super::noun::{Fields, Given};
-use crate::clock::{Clock, UnixMillis};
+use super::resource::{Fields, ToPatch};
 
 /// Where a password comes from.
 #[derive(Debug, Default, Args)]
@@ -24,11 +21,13 @@ pub struct PasswordArgs {
     password_stdin: bool,
 }
 
-impl Given for PasswordArgs {
-    fn given(self, whose: &str) -> Result<Fields, CliError> {
+impl ToPatch for PasswordArgs {
+    const REPLACES: &'static [&'static str] = &["password"];
+
+    fn to_patch(self, label: &str) -> Result<Fields, CliError> {
         let mut fields = Fields::new();
         if self.password || self.password_stdin {
-            let password = password(self.password_stdin, whose)?;
+            let password = password(self.password_stdin, label)?;
             fields.insert("password".to_owned(), password.as_str().into());
         }
         Ok(fields)
@@ -116,7 +115,7 @@ pub fn join_token(stdin: bool, file: Option<&Path>) -> Result<Zeroizing<String>,
         Some(file) => token_file(file),
         None if stdin => token_stdin(),
         None => Err(CliError::usage(
-            "`join` needs the token that `argosy token create` prints on a member: pipe it in with --token-stdin, \
+            "`join` needs the token that `argosy join-token create` prints on a member: pipe it in with --token-stdin, \
              or use --token-file FILE",
         )),
     }
@@ -191,139 +190,17 @@ pub fn key_lines(path: &Path) -> Result<Vec<String>, CliError> {
     Ok(lines)
 }
 
-/// A length of time: `90s`, `15m`, `1h`, `30d`.
-pub fn duration(text: &str) -> Result<Duration, String> {
-    let refuse = || format!("`{text}` is not a length of time such as 90s, 15m, 1h or 30d");
-    let split = text
-        .find(|character: char| !character.is_ascii_digit())
-        .ok_or_else(refuse)?;
-    let (number, unit) = text.split_at(split);
-    let number: u64 = number.parse().map_err(|_| refuse())?;
-    let seconds = match unit {
-        "s" => 1,
-        "m" => 60,
-        "h" => 3_600,
-        "d" => 86_400,
-        _ => return Err(refuse()),
-    };
-    number.checked_mul(seconds).map(Duration::from_secs).ok_or_else(refuse)
-}
-
-/// An option's value, or `none`, which takes away what was set.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OrNone<T>(pub Option<T>);
-
-/// A moment: RFC 3339, or a length of time from now; `none` for never. Gives RFC 3339.
-pub fn moment(text: &str) -> Result<OrNone<String>, String> {
-    if text == "none" {
-        return Ok(OrNone(None));
-    }
-    if let Ok(from_now) = duration(text) {
-        let millis = i64::try_from(from_now.as_millis()).map_err(|_| format!("`{text}` is too long"))?;
-        let now = Clock::system().now();
-        return Ok(OrNone(Some(UnixMillis(now.0.saturating_add(millis)).to_rfc3339())));
-    }
-    let moment = UnixMillis::from_rfc3339(text)
-        .map_err(|_| format!("`{text}` is neither a time such as 2027-01-31T12:00:00Z nor one from now such as 30d"))?;
-    Ok(OrNone(Some(moment.to_rfc3339())))
-}
-
-/// An option that can be repeated: nothing given is nothing to change, `none` alone is the empty list.
-pub fn listed(words: &[String]) -> Option<Value> {
-    match words {
-        [] => None,
-        [none] if none == "none" => Some(json!([])),
-        words => Some(json!(words)),
-    }
-}
-
-/// A number, or `none`.
-pub fn number_or_none(text: &str) -> Result<OrNone<u32>, String> {
-    if text == "none" {
-        return Ok(OrNone(None));
-    }
-    text.parse()
-        .map(|number| OrNone(Some(number)))
-        .map_err(|_| format!("`{text}` is neither a number nor `none`"))
-}
-
-/// A number of bytes, with K, M, G or T for powers of 1024; or `none`.
-pub fn bytes_or_none(text: &str) -> Result<OrNone<u64>, String> {
-    if text == "none" {
-        return Ok(OrNone(None));
-    }
-    bytes(text).map(|bytes| OrNone(Some(bytes)))
-}
-
-/// A number of bytes, with K, M, G or T for powers of 1024.
-pub fn bytes(text: &str) -> Result<u64, String> {
-    let refuse = || format!("`{text}` is not a number of bytes such as 1000, 64K, 500M, 2G or 1T");
-    let digits = text.trim_end_matches(['K', 'M', 'G', 'T']);
-    let shift = match &text[digits.len()..] {
-        "" => 0,
-        "K" => 10,
-        "M" => 20,
-        "G" => 30,
-        "T" => 40,
-        _ => return Err(refuse()),
-    };
-    let number: u64 = digits.parse().map_err(|_| refuse())?;
-    number.checked_mul(1 << shift).ok_or_else(refuse)
+/// Reads a secret from a file. A one-line secret loses its line break; a longer one, such as a PEM key, is unchanged.
+pub fn secret_file(path: &Path) -> Result<String, CliError> {
+    let text = Zeroizing::new(text_up_to(path, SECRET_BYTES_MAX)?);
+    let line = text.trim_end_matches(['\r', '\n']);
+    Ok(if line.contains('\n') { text.as_str() } else { line }.to_owned())
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn bytes_can_have_a_binary_unit() {
-        for (text, expected) in [
-            ("0", Some(0)),
-            ("1000", Some(1000)),
-            ("64K", Some(65_536)),
-            ("2G", Some(2 << 30)),
-            ("1T", Some(1 << 40)),
-            ("K", None),
-            ("1KK", None),
-            ("1k", None),
-            ("-1", None),
-            ("99999999T", None),
-        ] {
-            assert_eq!(bytes(text).ok(), expected, "{text}");
-        }
-        assert_eq!(bytes_or_none("none"), Ok(OrNone(None)));
-    }
-
-    #[test]
-    fn lengths_of_time_need_a_unit() {
-        let seconds = |text: &str| duration(text).map(|duration| duration.as_secs()).ok();
-        assert_eq!(seconds("90s"), Some(90));
-        assert_eq!(seconds("15m"), Some(900));
-        assert_eq!(seconds("1h"), Some(3_600));
-        assert_eq!(seconds("30d"), Some(2_592_000));
-        for text in [
-            "",
-            "1",
-            "h",
-            "1w",
-            "-1h",
-            "1.5h",
-            "99999999999999999999h",
-            "18446744073709551615d",
-        ] {
-            assert_eq!(seconds(text), None, "{text}");
-        }
-    }
-
-    #[test]
-    fn a_moment_is_a_time_or_a_length_from_now_or_none() {
-        assert_eq!(moment("none").unwrap(), OrNone(None));
-        let text = moment("2027-01-31T12:00:00+01:00").unwrap();
-        assert_eq!(text.0.as_deref(), Some("2027-01-31T11:00:00.000Z"));
-        assert!(moment("1h").unwrap().0.is_some());
-        assert!(moment("tomorrow").is_err());
-    }
 
     #[test]
     fn a_secret_is_the_first_line_of_its_source() {

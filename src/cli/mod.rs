@@ -1,64 +1,23 @@
-//! The command line: one file a subcommand. All but `init`, `join`, `serve`, `node-key` and `demo` are clients of the
-//! admin API.
+//! The command line. All commands except those in `local` and `demo` are clients of the admin API.
 //!
-//! What a command does in the cluster is left to the admin API.
+//! `resource` derives the commands of every resource kind from its schema; `kinds` holds the hand-written additions.
 
-mod account;
-mod account_certificate;
-mod account_key;
-mod account_token;
-mod administrator;
-mod api_token;
-mod apply;
-mod authority;
-mod ban;
-mod border;
-mod certificate;
+mod catalog;
 mod client;
+mod cluster;
 mod completion;
 mod demo;
-mod difference;
-mod edit;
 pub mod error;
-mod export;
-mod get;
-mod grant;
-mod group;
-mod history;
-mod host_key;
-mod init;
 mod input;
-mod join;
+mod kinds;
 mod limits;
-mod mount;
-mod node;
-mod node_key;
-mod noun;
+mod local;
 mod openapi;
 mod output;
-mod place;
-mod plan;
-mod profile;
-mod profile_store;
-mod read;
-mod restriction;
-mod role;
-mod rollback;
-mod serve;
-mod service;
-mod service_ftp;
-mod service_http;
-mod service_ssh;
-mod service_tls;
-mod session;
-mod settings;
+mod parse;
+mod resource;
 mod status;
-mod storage;
-mod target;
-mod token;
-mod trust;
-mod unlock;
-mod watch;
+mod sys;
 
 use std::error::Error;
 use std::ffi::OsString;
@@ -66,11 +25,13 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
-use self::client::Client;
+use self::catalog::{apply, export, get, history, rollback, watch};
+use self::client::target::GlobalArgs;
+use self::client::{Client, profile};
+use self::cluster::{join_token, node, session};
 use self::error::{CliError, EXIT_CODES};
-use self::noun::Run;
+use self::local::{init, join, node_key, serve, unlock};
 use self::output::Format;
-use self::target::GlobalArgs;
 
 /// The data folder when neither `--data` nor `ARGOSY_DATA` names one.
 pub const DATA_DEFAULT: &str = "/var/lib/argosy";
@@ -107,7 +68,6 @@ pub struct Cli {
     command: Command,
 }
 
-#[expect(clippy::large_enum_variant, reason = "one value lives, for the length of a command")]
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Begin a cluster: make its first node on this machine
@@ -123,42 +83,8 @@ enum Command {
     Demo(demo::DemoArgs),
     /// Show the cluster: quorum, leader, nodes
     Status,
-    /// Who may transfer files
-    #[command(subcommand)]
-    Account(noun::Commands<account::Account>),
-    /// Mounts and grants that many accounts have in common
-    #[command(subcommand)]
-    Group(noun::Commands<group::Group>),
-    /// Grants under a name
-    #[command(subcommand)]
-    Role(noun::Commands<role::Role>),
-    /// Who is kept out
-    #[command(subcommand)]
-    Ban(noun::Commands<ban::Ban>),
-    /// Whose certificates let accounts in
-    #[command(subcommand)]
-    Authority(noun::Commands<authority::Authority>),
-    /// Who may look at and change the appliance
-    #[command(subcommand)]
-    Administrator(noun::Commands<administrator::Administrator>),
-    /// Secrets by which administrators and programs use the admin API
-    #[command(subcommand)]
-    ApiToken(noun::Commands<api_token::ApiToken>),
-    /// Ports that every node serves
-    #[command(subcommand)]
-    Service(noun::Commands<service::Service>),
-    /// What every node shows as its SSH identity
-    #[command(subcommand)]
-    HostKey(noun::Commands<host_key::HostKey>),
-    /// What services show as their TLS identity
-    #[command(subcommand)]
-    Certificate(noun::Commands<certificate::Certificate>),
-    /// Where files live
-    #[command(subcommand)]
-    Storage(noun::Commands<storage::Storage>),
-    /// What concerns the whole cluster
-    #[command(subcommand)]
-    Settings(settings::SettingsCommand),
+    #[command(flatten)]
+    Resource(resource::ResourceCommand),
     /// Who is signed in, on which node
     #[command(subcommand)]
     Session(session::SessionCommand),
@@ -167,7 +93,7 @@ enum Command {
     Node(node::NodeCommand),
     /// One-time tokens for `argosy join`
     #[command(subcommand)]
-    Token(token::TokenCommand),
+    JoinToken(join_token::JoinTokenCommand),
     /// Make and change objects from a JSON or YAML file, all or none
     Apply(apply::ApplyArgs),
     /// Print objects as they are, ready for `argosy apply`
@@ -193,7 +119,7 @@ With json, each change is one line. A watch that breaks goes on at the next serv
 Examples:
   argosy export > catalog.yaml
   argosy export --with-credentials --file catalog.yaml
-  argosy apply -f catalog.yaml --in-parts         on another cluster
+  argosy apply -f catalog.yaml --batched         on another cluster
 
 Without --with-credentials another cluster makes host keys of its own: host certificates are left out as well, to be
 signed anew there. What is left out is told.
@@ -241,6 +167,12 @@ struct Context {
     format: Format,
 }
 
+/// A command that uses the admin API.
+trait Run {
+    /// Runs the command.
+    fn run(self, context: &Context) -> impl Future<Output = Result<(), CliError>>;
+}
+
 /// Parses the arguments, runs the command, tells what went wrong; gives the exit code.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     ExitCode::from(execute(arguments))
@@ -269,12 +201,12 @@ fn dispatch(cli: Cli) -> Result<(), Box<dyn Error>> {
     let data = global.data();
     match command {
         Command::Init(args) => {
-            let passphrase = args.place.unlock.first()?;
+            let passphrase = args.node.unlock.first()?;
             Ok(init::run(&data, &args, passphrase, global.output)?)
         }
         Command::Join(args) => {
             let token = input::join_token(args.token_stdin, global.token_file.as_deref())?;
-            let passphrase = args.place.unlock.first()?;
+            let passphrase = args.node.unlock.first()?;
             Ok(join::run(&data, &args, &token, passphrase, global.output)?)
         }
         Command::Serve(unlock) => serve::run(&data, &unlock),
@@ -306,21 +238,10 @@ async fn ask(context: &Context, command: Command) -> Result<(), CliError> {
         | Command::Profile(_)
         | Command::Completion(_) => Ok(()),
         Command::Status => status::run(context).await,
-        Command::Account(command) => command.run(context).await,
-        Command::Group(command) => command.run(context).await,
-        Command::Role(command) => command.run(context).await,
-        Command::Ban(command) => command.run(context).await,
-        Command::Authority(command) => command.run(context).await,
-        Command::Administrator(command) => command.run(context).await,
-        Command::ApiToken(command) => command.run(context).await,
-        Command::Service(command) => command.run(context).await,
-        Command::HostKey(command) => command.run(context).await,
-        Command::Certificate(command) => command.run(context).await,
-        Command::Storage(command) => command.run(context).await,
-        Command::Settings(command) => command.run(context).await,
+        Command::Resource(command) => command.run(context).await,
         Command::Session(command) => command.run(context).await,
         Command::Node(command) => command.run(context).await,
-        Command::Token(command) => command.run(context).await,
+        Command::JoinToken(command) => command.run(context).await,
         Command::Apply(args) => args.run(context).await,
         Command::Export(args) => args.run(context).await,
         Command::History(args) => args.run(context).await,

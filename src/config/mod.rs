@@ -10,14 +10,16 @@ use std::time::Duration;
 use ipnet::IpNet;
 use serde::Deserialize;
 
+use crate::units::TimeSpan;
+
 /// The file's name in the data folder.
 pub const FILE_NAME: &str = "argosy.toml";
 
 /// Which log lines are written by default: the product's own, and other people's only when something is wrong.
 pub const LOG_FILTER: &str = "info,openraft=warn,russh=warn,sled=warn,raft_log=warn";
 
-/// The longest `stop_notice_seconds`.
-pub const STOP_NOTICE_SECONDS_MAX: u32 = 600;
+/// The longest `shutdown_delay`.
+pub const MAX_SHUTDOWN_DELAY: TimeSpan = TimeSpan(Duration::from_secs(600));
 
 /// What to do about a folder that [`is_unfinished`].
 pub const UNFINISHED: &str = "where `argosy init` or `argosy join` was broken off, remove the folder `cluster` \
@@ -50,10 +52,10 @@ pub struct NodeConfig {
     /// Which log lines are written, in the syntax of `RUST_LOG`.
     pub log_filter: String,
     /// A file with the passphrase of the node's key file.
-    pub unlock_file: Option<PathBuf>,
+    pub passphrase_file: Option<PathBuf>,
     /// How long the node serves on once it is told to stop, while it says that it is not ready; `None`: as long as most
     /// balancers need, if one looks.
-    pub stop_notice: Option<Duration>,
+    pub shutdown_delay: Option<Duration>,
 }
 
 /// How log lines look.
@@ -66,17 +68,42 @@ pub enum LogFormat {
     Json,
 }
 
-/// Why a configuration was refused: which source, which key, why.
-#[derive(Debug)]
-pub struct ConfigError(String);
-
-impl std::fmt::Display for ConfigError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.0)
-    }
+/// Why the node configuration could not be loaded.
+#[derive(Debug, thiserror::Error)]
+pub enum ConfigError {
+    /// The file could not be read.
+    #[error("the node configuration {} cannot be read: {error}; {advice}", .path.display())]
+    Read {
+        /// The file.
+        path: PathBuf,
+        /// The cause.
+        error: std::io::Error,
+        /// What the administrator can do.
+        advice: &'static str,
+    },
+    /// The file or an environment variable has invalid content.
+    #[error("the node configuration {} is refused: {error}", .path.display())]
+    Invalid {
+        /// The file.
+        path: PathBuf,
+        /// The cause.
+        error: ParseError,
+    },
 }
 
-impl std::error::Error for ConfigError {}
+/// What is wrong with the content of a node configuration.
+#[derive(Debug, thiserror::Error)]
+pub enum ParseError {
+    /// Invalid TOML, an unknown key, or a value of the wrong type.
+    #[error("{}", .0.to_string().trim_end())]
+    Toml(Box<toml::de::Error>),
+    /// A required key is missing.
+    #[error("the key `{0}` is missing")]
+    MissingKey(&'static str),
+    /// `shutdown_delay` exceeds [`MAX_SHUTDOWN_DELAY`].
+    #[error("`shutdown_delay` is over its limit of {MAX_SHUTDOWN_DELAY}")]
+    ShutdownDelayTooLong,
+}
 
 /// The file as written by people.
 #[derive(Debug, Default, Deserialize)]
@@ -90,8 +117,8 @@ struct Raw {
     admin_proxy_networks: Option<Vec<IpNet>>,
     log_format: Option<LogFormat>,
     log_filter: Option<String>,
-    unlock_file: Option<PathBuf>,
-    stop_notice_seconds: Option<u32>,
+    passphrase_file: Option<PathBuf>,
+    shutdown_delay: Option<TimeSpan>,
 }
 
 impl NodeConfig {
@@ -104,22 +131,15 @@ impl NodeConfig {
             } else {
                 "`argosy init` or `argosy join` makes it"
             };
-            ConfigError(format!(
-                "the node configuration {} cannot be read: {error}; {advice}",
-                path.display()
-            ))
+            let path = path.clone();
+            ConfigError::Read { path, error, advice }
         })?;
-        Self::parse(data, &text, environment).map_err(|ConfigError(reason)| {
-            ConfigError(format!(
-                "the node configuration {} is refused: {reason}",
-                path.display()
-            ))
-        })
+        Self::parse(data, &text, environment).map_err(|error| ConfigError::Invalid { path, error })
     }
 
-    fn parse(data: &Path, text: &str, environment: &dyn Fn(&str) -> Option<String>) -> Result<Self, ConfigError> {
-        let mut table: toml::Table =
-            toml::from_str(text).map_err(|error| ConfigError(error.to_string().trim_end().to_owned()))?;
+    fn parse(data: &Path, text: &str, environment: &dyn Fn(&str) -> Option<String>) -> Result<Self, ParseError> {
+        let invalid = |error| ParseError::Toml(Box::new(error));
+        let mut table: toml::Table = toml::from_str(text).map_err(invalid)?;
         for key in [
             "name",
             "peer_address",
@@ -128,7 +148,8 @@ impl NodeConfig {
             "admin_address",
             "log_format",
             "log_filter",
-            "unlock_file",
+            "passphrase_file",
+            "shutdown_delay",
         ] {
             if let Some(value) = environment(&format!("ARGOSY_{}", key.to_uppercase())) {
                 table.insert(key.to_owned(), toml::Value::String(value));
@@ -141,38 +162,24 @@ impl NodeConfig {
                 .collect();
             table.insert("admin_proxy_networks".to_owned(), toml::Value::Array(networks));
         }
-        if let Some(value) = environment("ARGOSY_STOP_NOTICE_SECONDS") {
-            // What is no number is refused below, by the key's name.
-            let number = value.parse().map(toml::Value::Integer);
-            let value = number.unwrap_or(toml::Value::String(value));
-            table.insert("stop_notice_seconds".to_owned(), value);
+        let raw: Raw = table.try_into().map_err(invalid)?;
+        let shutdown_delay = raw.shutdown_delay.map(|delay| delay.0);
+        if shutdown_delay > Some(MAX_SHUTDOWN_DELAY.0) {
+            return Err(ParseError::ShutdownDelayTooLong);
         }
-        let raw: Raw = table
-            .try_into()
-            .map_err(|error| ConfigError(error.to_string().trim_end().to_owned()))?;
-        let missing = |key: &str| ConfigError(format!("the key `{key}` is missing"));
-        if raw
-            .stop_notice_seconds
-            .is_some_and(|seconds| seconds > STOP_NOTICE_SECONDS_MAX)
-        {
-            let reason = format!("`stop_notice_seconds` is over its limit of {STOP_NOTICE_SECONDS_MAX}");
-            return Err(ConfigError(reason));
-        }
-        let peer_address = raw.peer_address.ok_or_else(|| missing("peer_address"))?;
+        let peer_address = raw.peer_address.ok_or(ParseError::MissingKey("peer_address"))?;
         Ok(Self {
             data: data.to_owned(),
-            name: raw.name.ok_or_else(|| missing("name"))?,
+            name: raw.name.ok_or(ParseError::MissingKey("name"))?,
             peer_address,
             peer_listen: raw.peer_listen.unwrap_or(peer_address),
-            service_address: raw.service_address.ok_or_else(|| missing("service_address"))?,
-            admin_address: raw.admin_address.ok_or_else(|| missing("admin_address"))?,
+            service_address: raw.service_address.ok_or(ParseError::MissingKey("service_address"))?,
+            admin_address: raw.admin_address.ok_or(ParseError::MissingKey("admin_address"))?,
             admin_proxy_networks: raw.admin_proxy_networks.unwrap_or_default(),
             log_format: raw.log_format.unwrap_or(LogFormat::Text),
             log_filter: raw.log_filter.unwrap_or_else(|| LOG_FILTER.to_owned()),
-            unlock_file: raw.unlock_file,
-            stop_notice: raw
-                .stop_notice_seconds
-                .map(|seconds| Duration::from_secs(seconds.into())),
+            passphrase_file: raw.passphrase_file,
+            shutdown_delay,
         })
     }
 
@@ -193,13 +200,13 @@ impl NodeConfig {
 
     /// The text of a new configuration file, every key explained.
     pub fn render(&self) -> String {
-        let unlock_file = match &self.unlock_file {
-            Some(file) => format!("unlock_file = {}", toml::Value::from(file.display().to_string())),
-            None => "# unlock_file = \"/etc/argosy/unlock\"".to_owned(),
+        let passphrase_file = match &self.passphrase_file {
+            Some(file) => format!("passphrase_file = {}", toml::Value::from(file.display().to_string())),
+            None => "# passphrase_file = \"/etc/argosy/unlock\"".to_owned(),
         };
-        let stop_notice = match self.stop_notice {
-            Some(length) => format!("stop_notice_seconds = {}", length.as_secs()),
-            None => "# stop_notice_seconds = 30".to_owned(),
+        let shutdown_delay = match self.shutdown_delay {
+            Some(delay) => format!("shutdown_delay = \"{}\"", TimeSpan(delay)),
+            None => "# shutdown_delay = \"30s\"".to_owned(),
         };
         format!(
             "# This machine's part of the configuration. Everything else is shared by the cluster: see `argosy --help`.\n\
@@ -231,13 +238,13 @@ impl NodeConfig {
              log_filter = \"{LOG_FILTER}\"\n\
              \n\
              # The file with the passphrase of this node's key, where it is sealed: see `argosy node-key seal --help`.\n\
-             {unlock_file}\n\
+             {passphrase_file}\n\
              \n\
              # How long a node that is told to stop serves on while /health/ready says no, so that load balancers send\n\
-             # clients elsewhere before its ports close. Unless set: 8 where one keeps asking, which is enough for what\n\
-             # HAProxy does by default, else 0. Others need the seconds between two checks, times the failed checks that\n\
-             # they wait for, and a little more. With more than 30, raise TimeoutStopSec= of the systemd unit by as much.\n\
-             {stop_notice}\n",
+             # clients elsewhere before its ports close. Unless set: 8s where one keeps asking, which is enough for what\n\
+             # HAProxy does by default, else 0s. Others need the time between two checks, times the failed checks that\n\
+             # they wait for, and a little more. With more than 30s, raise TimeoutStopSec= of the systemd unit by as much.\n\
+             {shutdown_delay}\n",
             name = toml::Value::from(self.name.as_str()),
             peer = self.peer_address,
             peer_port = self.peer_address.port(),
@@ -268,8 +275,8 @@ mod tests {
             admin_proxy_networks: vec!["10.0.0.5/32".parse().unwrap()],
             log_format: LogFormat::Text,
             log_filter: LOG_FILTER.to_owned(),
-            unlock_file: None,
-            stop_notice: None,
+            passphrase_file: None,
+            shutdown_delay: None,
         }
     }
 
@@ -277,11 +284,12 @@ mod tests {
     fn the_file_that_init_writes_is_read_back_as_it_was() {
         let quoted = Some(PathBuf::from("/etc/a \"quoted\" name"));
         let notice = Some(Duration::from_secs(90));
-        for (name, unlock_file, stop_notice) in [("node-1", None, None), ("Zu\u{308}rich \"1\"", quoted, notice)] {
+        for (name, passphrase_file, shutdown_delay) in [("node-1", None, None), ("Zu\u{308}rich \"1\"", quoted, notice)]
+        {
             let written = NodeConfig {
                 name: name.to_owned(),
-                unlock_file,
-                stop_notice,
+                passphrase_file,
+                shutdown_delay,
                 ..config()
             };
             let read = NodeConfig::parse(Path::new("/d"), &written.render(), &|_| None).unwrap();
@@ -302,7 +310,7 @@ mod tests {
     fn the_environment_wins_over_the_file() {
         let environment = |key: &str| match key {
             "ARGOSY_SERVICE_ADDRESS" => Some("10.0.0.1".to_owned()),
-            "ARGOSY_STOP_NOTICE_SECONDS" => Some("0".to_owned()),
+            "ARGOSY_SHUTDOWN_DELAY" => Some("0".to_owned()),
             "ARGOSY_ADMIN_PROXY_NETWORKS" => Some("10.1.0.0/16, 2001:db8::/64".to_owned()),
             _ => None,
         };
@@ -310,7 +318,7 @@ mod tests {
         assert_eq!(read.service_address, "10.0.0.1".parse::<IpAddr>().unwrap());
         let networks = ["10.1.0.0/16", "2001:db8::/64"].map(|network| network.parse().unwrap());
         assert_eq!(read.admin_proxy_networks, networks);
-        assert_eq!(read.stop_notice, Some(Duration::ZERO));
+        assert_eq!(read.shutdown_delay, Some(Duration::ZERO));
     }
 
     #[test]
@@ -320,8 +328,9 @@ mod tests {
             ("peer_address = \"nowhere\"", "peer_address"),
             ("log_format = \"xml\"", "xml"),
             ("admin_proxy_networks = [\"10.0.0.5\"]", "admin_proxy_networks"),
-            ("stop_notice_seconds = \"8 s\"", "stop_notice_seconds"),
-            ("stop_notice_seconds = 601", "stop_notice_seconds"),
+            ("shutdown_delay = \"soon\"", "shutdown_delay"),
+            ("shutdown_delay = 8", "shutdown_delay"),
+            ("shutdown_delay = \"601s\"", "shutdown_delay"),
             ("", "peer_address"),
             ("name = ", "name"),
         ] {

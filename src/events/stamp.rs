@@ -60,7 +60,7 @@ mod tests {
             0,
         ] {
             let text = stamp.of(UnixMillis(at));
-            assert_eq!(UnixMillis::from_rfc3339(&text), Ok(UnixMillis(at)), "{text}");
+            assert_eq!(UnixMillis::from_rfc3339(&text).ok(), Some(UnixMillis(at)), "{text}");
             assert_eq!(text.len(), "2027-01-31T12:00:00.000+01:00".len(), "{text}");
         }
     }

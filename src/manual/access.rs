@@ -42,9 +42,9 @@
 //! ## Storages that ignore case
 //!
 //! SMB mounts, vfat, and folders with `casefold` take `/SECRET` and `/secret` for one name. Such a storage needs
-//! `ignores_case` (`argosy storage set NAME --ignores-case true`). Grants, patterns, limits on files, the scopes of
-//! tokens and locks of WebDAV then hold for every spelling, and a denial of one denies all. Mounts within the storage,
-//! and folders that only lead to them, are reached by no other spelling than the one that is shown.
+//! `case_insensitive` (`argosy storage set NAME --case-insensitive true`). Grants, patterns, limits on files, the
+//! scopes of tokens and locks of WebDAV then hold for every spelling, and a denial of one denies all. Mounts within the
+//! storage, and folders that only lead to them, are reached by no other spelling than the one that is shown.
 //!
 //! * Letters are compared one by one, by Unicode; in names that are no UTF-8 only those of ASCII. A letter with an
 //!   accent can be stored as one character or as two. These are two names here, though `casefold` and macOS take them
@@ -67,16 +67,16 @@
 //!
 //! | Limit | What happens beyond it |
 //! |---|---|
-//! | `upload_bytes_max` | the write is refused and the upload fails as a whole: nothing is published, nothing kept for resume; setting a larger size is refused |
+//! | `max_upload_size` | the write is refused and the upload fails as a whole: nothing is published, nothing kept for resume; setting a larger size is refused |
 //! | `files_allowed`, `files_denied` | a file whose name (the last part of its path) is not allowed is neither uploaded, downloaded, linked nor renamed, from or to; denied wins over allowed. Folders are no files |
 //! | `hours` | nobody signs in outside of them, and who is in is put out when they end; an unknown time zone keeps out |
-//! | `sessions_max` | nobody signs in until a session has ended; an account's holds over all nodes together, a service's on each node ([`consistency`](super::consistency)) |
+//! | `max_sessions` | nobody signs in until a session has ended; an account's holds over all nodes together, a service's on each node ([`consistency`](super::consistency)) |
 //! | `session_upload_rate`, `session_download_rate` | reads and writes of a session wait; a quarter of a second's bytes may pass at once |
 //! | `upload_rate`, `download_rate` | the same for all sessions of the account, or of the service, on one node; sessions take turns |
-//! | `sources`, `accounts`, `groups` of a service | others do not come in, and are put out when they are taken from the list; members through other groups count |
+//! | `allowed_networks`, `accounts`, `groups` of a service | others do not come in, and are put out when they are taken from the list; members through other groups count |
 //!
 //! Rates are about the network: a copy or a hash that the server makes by itself, from file to file, moves no bytes over
-//! it and does not wait. `upload_bytes_max` holds for copies too.
+//! it and does not wait. `max_upload_size` holds for copies too.
 //!
 //! ## Passwords
 //!
@@ -90,12 +90,12 @@
 //!
 //! ## Idle accounts and stale nodes
 //!
-//! With `inactive_days_max` an account that nobody used or changed for so many days lets nobody in; nodes report every
-//! few minutes, and when they stop, who was used, so a day counts once. Days only go forward, or a node whose clock is
-//! behind would shut out everybody who uses it. Where the clocks of most nodes were far ahead, or that of one that was
-//! alone, the accounts that were used then stay usable until that day has come. Disable or delete those that nobody
-//! needs. `argosy apply` does not change an account that is as its file says, unless a password stands there in clear
-//! and is set anew. In another cluster, where it makes the account, the days count from then.
+//! With `max_inactivity` an account that nobody used or changed for that long (such as `90d`) lets nobody in; nodes
+//! report every few minutes, and when they stop, who was used, so a day counts once. Days only go forward, or a node
+//! whose clock is behind would shut out everybody who uses it. Where the clocks of most nodes were far ahead, or that
+//! of one that was alone, the accounts that were used then stay usable until that day has come. Disable or delete those
+//! that nobody needs. `argosy apply` does not change an account that is as its file says, unless a password stands
+//! there in clear and is set anew. In another cluster, where it makes the account, the days count from then.
 //!
-//! With `staleness_max_seconds` a node that has had no confirmed leader for so long refuses logins and operations.
+//! With `max_staleness` a node that has had no confirmed leader for so long refuses logins and operations.
 //! `/health/ready` says so, and a balancer sends clients to the others.

@@ -5,8 +5,8 @@
 //! | catalog (accounts, keys, services, ...) | Raft | linearizable changes; a change that was answered survives what a majority of disks survives |
 //! | files | the storage | what the storage gives; an upload is published whole, by one rename |
 //! | staged uploads | the storage, in a hidden folder | owned by one session of one node; another takes over by raising a generation |
-//! | live sessions, rates | each node | counted per node, but for an account's own `sessions_max` |
-//! | an account's own `sessions_max` | each node, given out by the leader | holds over all nodes while there is a quorum, see below |
+//! | live sessions, rates | each node | counted per node, but for an account's own `max_sessions` |
+//! | an account's own `max_sessions` | each node, given out by the leader | holds over all nodes while there is a quorum, see below |
 //! | failed logins | each node, summed by the leader | a limit holds over all nodes while there is a quorum, else by a share per node |
 //! | who changed what (the last 10,000 changes) | Raft, on each node's disk | every change of an object, before and after; of bans that the cluster made or removed by itself the last 2,000, apart, so that no stranger pushes out the rest |
 //! | events | each node's journal | numbered without a gap, synced within half a second |
@@ -21,7 +21,7 @@
 //!
 //! It carries the configuration, never files. The way there and back must take less than 100 ms, or a leader takes
 //! itself as cut off and refuses changes. Less than 10 Mbit/s is enough for small changes; one of the largest (4 MiB)
-//! may then come too late each time it is sent: `argosy apply --in-parts` makes it several. A snapshot, which a node
+//! may then come too late each time it is sent: `argosy apply --batched` makes it several. A snapshot, which a node
 //! needs that was off for long, has ten minutes.
 //!
 //! ## Reads
@@ -87,7 +87,7 @@
 //! On a `strict` storage a name that was made, moved or removed survives a power cut once that was answered, as an
 //! upload does.
 //!
-//! ## An account's `sessions_max`
+//! ## An account's `max_sessions`
 //!
 //! It is the most sessions on all nodes together. A login to such an account asks the leader, and waits for it half a
 //! second at most; accounts without one ask nobody. A session that ends frees its place on every node at once, and those
@@ -101,7 +101,7 @@
 //! ## Without a quorum
 //!
 //! Nodes go on serving logins and transfers from the last view that they applied, and stay ready for the balancer,
-//! unless `staleness_max_seconds` ends that. Changes and linearizable reads are refused at once (503). A node that
+//! unless `max_staleness` ends that. Changes and linearizable reads are refused at once (503). A node that
 //! starts alone serves after five seconds without a leader. One that hears a leader with a quorum opens its services
 //! once it has caught up, however long that takes: until then the others serve, and `/health/ready` says that it waits
 //! for its first state.

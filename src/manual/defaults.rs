@@ -15,25 +15,25 @@
 //! | connections in all | 20,000 | each of the 2,000 sessions that a service has at most may come by as many connections as a browser opens |
 //! | connections of one address | 1,000 | partners behind one address, and yet not all of a node |
 //! | drain | 30 s | small transfers end; a port that is switched off is soon off |
-//! | notice before a stop (`stop_notice_seconds`) | 8 s where a balancer keeps asking, else none | HAProxy's usual checks see it in that time; see [`connections`](super::connections) |
+//! | notice before a stop (`shutdown_delay`) | 8 s where a balancer keeps asking, else none | HAProxy's usual checks see it in that time; see [`connections`](super::connections) |
 //! | connections not signed in | 200 in all, 20 for one address, 80 for an IPv6 /48 | neither one address nor who holds many can take every place |
 //! | idle | 15 min | long enough for people, short enough for forgotten clients |
 //! | keepalive (SSH) | 60 s, three unanswered | a dead peer is noticed in three minutes, and firewalls do not forget idle sessions |
 //! | durability | strict | an answered upload survives a power cut |
-//! | free space that uploads leave (`reserve_bytes`) | 1 GiB | where a node's data shares the disk, uploads are refused first, and changes go on; see below |
-//! | a storage that ignores case (`ignores_case`) | no | most do not, and there `a` and `A` are two files; a node that finds one that does says so ([`access`](super::access)) |
+//! | free space that uploads leave (`reserve`) | 1 GiB | where a node's data shares the disk, uploads are refused first, and changes go on; see below |
+//! | a storage that ignores case (`case_insensitive`) | no | most do not, and there `a` and `A` are two files; a node that finds one that does says so ([`access`](super::access)) |
 //! | interrupted uploads | kept | a partner on a bad line resumes instead of starting again |
 //! | grants of a home mount | everything | it is the account's own folder |
 //! | grants of a further mount | nothing | silence is deny |
 //! | password rules | 8 characters, nothing else | what a partner's system generates passes; age and history make people write passwords down, so they are asked for on purpose |
 //! | sizes, names, hours, rates | no limit | a limit that nobody asked for looks like a fault |
-//! | idle accounts | stay usable | a partner may send once a year; `inactive_days_max` says otherwise |
-//! | stale nodes | go on serving | a node that lost the others still serves its partners; `staleness_max_seconds` says otherwise |
+//! | idle accounts | stay usable | a partner may send once a year; `max_inactivity` says otherwise |
+//! | stale nodes | go on serving | a node that lost the others still serves its partners; `max_staleness` says otherwise |
 //!
 //! ## A disk for files and for a node's data
 //!
 //! Changes are refused while the leader's data folder has less than 64 MiB free, or its quota is used up. A storage's
-//! `reserve_bytes` keeps uploads from taking that room. `0` gives this up: uploads may fill the disk, and then nobody
+//! `reserve` keeps uploads from taking that room. `0` gives this up: uploads may fill the disk, and then nobody
 //! can change anything until there is room again. Set it only where no node's data is on the same file system. A small
 //! reserve gives it up too: an open upload looks at the room left after every 16 MiB, so leave 64 MiB and 16 MiB for
 //! each upload that may run at one time.

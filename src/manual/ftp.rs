@@ -39,12 +39,12 @@
 //! and from no fixed port; `active` switches it off.
 //!
 //! **When an upload is whole.** In TLS the client says that it was all (close_notify); without it nothing is published,
-//! unless the service is `lenient_tls_end` for clients that never say it: then such an upload is judged like one in
-//! clear. There is no such word there: the end of the data connection is all that the server sees. An upload without
-//! the word is published only if the control connection still lives at that moment and, where the client sent ALLO, the
-//! length is right. What remains: a client whose data connection alone is ended by something between (a firewall, a
-//! balancer) looks as if it had sent all. Where that matters, use TLS, or have clients send ALLO, or upload under
-//! another name and rename.
+//! unless the service is `allow_missing_close_notify` for clients that never say it: then such an upload is judged like
+//! one in clear. There is no such word there: the end of the data connection is all that the server sees. An upload
+//! without the word is published only if the control connection still lives at that moment and, where the client sent
+//! ALLO, the length is right. What remains: a client whose data connection alone is ended by something between (a
+//! firewall, a balancer) looks as if it had sent all. Where that matters, use TLS, or have clients send ALLO, or upload
+//! under another name and rename.
 //!
 //! What was interrupted is kept or removed as the storage says; REST with STOR, or APPE, goes on with it. What it had
 //! beyond REST goes. An upload that begins anew (STOR without REST) replaces the old file at its end; one that goes on
@@ -61,7 +61,7 @@
 //! or folder is the fact `perm` of MLST and MLSD, once the client has chosen it by OPTS MLST. Where patterns have a say
 //! in it, only MLST tells it: large folders would be listed more slowly.
 //!
-//! **Time-outs.** `idle_seconds` for a session without a command or a transfer, `data_idle_seconds` for a transfer in
+//! **Time-outs.** `idle` for a session without a command or a transfer, `data_idle` for a transfer in
 //! which the client moves nothing, `minimum_rate` for one in which it moves too little over half a minute. Time that a
 //! transfer waits for a rate limit of its own does not count.
 //!

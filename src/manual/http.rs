@@ -2,7 +2,7 @@
 //!
 //! **Two kinds of services.** `http` is in clear: names, passwords and files are for everybody on the way to read and to
 //! change. With `redirect_port` it serves nothing, and sends every request on to HTTPS. `https` is in TLS; browsers are
-//! told to come by HTTPS alone for `hsts_seconds`. Both speak HTTP/1.1, `https` HTTP/2 too.
+//! told to come by HTTPS alone for `hsts`. Both speak HTTP/1.1, `https` HTTP/2 too.
 //!
 //! **The file API** is under `/api/files/v1/tree`: every file and folder of the account has its place there. Parts of a
 //! path are percent-encoded bytes; one that is `.` or `..`, or holds an encoded slash, is refused, since whoever sends
@@ -16,7 +16,7 @@
 //! | `HEAD` | as `GET` without the body; 200 for a folder that is there |
 //! | `PUT` | writes a file. It is there whole, under its name and on the disk, when the answer comes, or not at all. `If-Match` writes only in the place of what was read, `If-None-Match: *` only where nothing is; `Repr-Digest` or `Content-Digest` (sha-256, sha-512) is checked |
 //! | `DELETE` | removes a file or an empty folder; with `?recursive` a folder and all in it; as for a copy, at most 100,000 entries, 32 MiB of paths, 64 folders deep |
-//! | `POST ?make-folder` | makes a folder |
+//! | `POST ?mkdir` | makes a folder |
 //! | `POST ?move-to=PATH`, `?copy-to=PATH` | moves or copies; a file there is replaced only with `overwrite`. A copied folder is there whole when the answer comes, or not at all. To another storage a move is a copy, and then what was copied is removed |
 //! | `PATCH` | sets `modified` and `mode`, as JSON |
 //!
@@ -66,7 +66,7 @@
 //! of at most 100 characters. A change shows on the next page that is opened, on every node.
 //!
 //! **Web sessions.** Who signs in with the form gets a cookie (`__Host-argosy`; by plain HTTP `argosy`), sealed with a
-//! key that the nodes share. It holds who proved what and until when (`web_session_seconds`), so every node takes it,
+//! key that the nodes share. It holds who proved what and until when (`web_session`), so every node takes it,
 //! with or without a quorum, and judges it anew at each request: it ends everywhere when the account is disabled,
 //! deleted or expires, when the password changes, when the person signs out, and when a node is removed from the
 //! cluster, since its key leaves with it. Who signs out while the cluster takes no change is signed out on that node at
@@ -88,7 +88,7 @@
 //! it or nothing does; the viewer keeps what a PDF may run away from pages and cookies; the frame has the policy of the
 //! page, by which no script runs but the node's own. Where a browser has no viewer, the file is downloaded.
 //!
-//! **Time-outs.** `header_seconds` for the head of a request, `body_idle_seconds` for a body that does not move,
-//! `idle_seconds` for a connection on which nothing is asked. By HTTP/1.1 the time for a head begins with the end of the
+//! **Time-outs.** `header_timeout` for the head of a request, `body_idle` for a body that does not move,
+//! `idle` for a connection on which nothing is asked. By HTTP/1.1 the time for a head begins with the end of the
 //! answer before it, so such a connection ends after the shorter of the two: behind a balancer that keeps connections
-//! for later requests, set `header_seconds` to more than the balancer keeps them.
+//! for later requests, set `header_timeout` to more than the balancer keeps them.

@@ -10,7 +10,7 @@
 //! | | a crash | a wall round each connection: its panic or garbage ends that connection only |
 //! | a partner with an account | other folders | one path type normalised once, decisions by `access` alone, resolution beneath the mount's root by the kernel |
 //! | | to stay in after being shut out | sessions registered, then judged again; judged at each view; each read, write and publish asks |
-//! | | the places of others | an account that has over half of a service's sessions on a node, or of the node's open files, gets none of the last tenth; a `sessions_max` of its own lifts that for sessions |
+//! | | the places of others | an account that has over half of a service's sessions on a node, or of the node's open files, gets none of the last tenth; a `max_sessions` of its own lifts that for sessions |
 //! | who finds a program's token | more than the program had | its scope, judged where everything is; it makes no other, and is deleted by itself |
 //! | a stranger on the admin port | the catalog | bearer tokens of 256 bits, only hashes kept; roles by one table; the command judged again in apply |
 //! | a stranger on the peer port | the log, the keys | mutual TLS; node id and certificate fingerprint must stand in the membership |

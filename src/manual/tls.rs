@@ -1,7 +1,7 @@
 //! # TLS: versions, certificates, clients' certificates, resumption
 //!
 //! **Versions.** 1.2 and 1.3. What a client of the last ten years cannot speak is older than both, and what only speaks
-//! older ones cannot be helped: SSL, 1.0 and 1.1 are not in the program. `version_min` 1.3 shuts out clients of before
+//! older ones cannot be helped: SSL, 1.0 and 1.1 are not in the program. `min_version` 1.3 shuts out clients of before
 //! about 2018.
 //!
 //! **Cipher suites.** Those with authenticated encryption (AES-GCM, ChaCha20-Poly1305) and an ephemeral key exchange,
@@ -39,16 +39,16 @@
 //! session begins; those that run go on, but by HTTP the connection ends after the answers under way. Good means:
 //! signed by one of the service's `authorities` (kind `tls-client`), in force, for clients, and not revoked. Which
 //! account it lets in is the account's own matter: it names a subject, an alternative name or a fingerprint (`argosy
-//! account certificate add`); no account is found by what a certificate says. A certificate counts as a key: `proofs`
-//! says whether a password must come with it. A subject is compared as a whole, and alone says little if the authority
-//! gives one to several: a fingerprint is one certificate and no other. An authority is its name and key: its renewed
-//! certificate in the place of the old one ends no session.
+//! account certificate add`); no account is found by what a certificate says. A certificate counts as a key:
+//! `required_auth` says whether a password must come with it. A subject is compared as a whole, and alone says little
+//! if the authority gives one to several: a fingerprint is one certificate and no other. An authority is its name and
+//! key: its renewed certificate in the place of the old one ends no session.
 //!
 //! **Revocation.** A list (CRL) is taken if the authority has signed it and it is no older than the one before: nothing
 //! that was revoked comes back by an old file, nor by a rollback. It is obeyed by the next handshake on every node, and
 //! sessions that came in by a certificate that it names are closed. Once a list is older than it promised to be, the
 //! certificates of its issuer are refused on new connections, resumed ones among them, as nobody knows any more which are
-//! revoked; running sessions go on. `takes_stale_lists` says otherwise. An authority without a list revokes nothing.
+//! revoked; running sessions go on. `allow_stale_crl` says otherwise. An authority without a list revokes nothing.
 //!
 //! With a `revocation_source` the leader fetches the list over http or https, at most 30 s and 1.5 MiB, following at
 //! most three redirections, to these two alone; a newer one is put in place as any change is. The URL may mean an

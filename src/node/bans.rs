@@ -18,7 +18,7 @@ use super::{clocks, limits, places};
 use crate::admin::peers::{self, Peers};
 use crate::auth::throttle::{FailureReport, Leader, Ledger, Standing, Totals};
 use crate::catalog::{
-    Actor, Ban, BanTarget, Catalog, Command, Expected, Kind, ObjectKey, Outcome, Refusal, Spec, Transaction, View,
+    Actor, Ban, BanTarget, Catalog, Command, Expected, Kind, ObjectKey, Outcome, Rejection, Spec, Transaction, View,
 };
 use crate::clock::{Clock, UnixMillis};
 use crate::events::{Event, Journal};
@@ -204,8 +204,8 @@ async fn make(cluster: &Cluster<Catalog>, clock: &Clock, node: &str, due: &[(Nam
     match propose(cluster, node, now, transaction, limits::TALLY_DEADLINE).await? {
         (revision, Outcome::Applied) => Ok(revision),
         // Another report was faster: the ban is there.
-        (revision, Outcome::Refused(Refusal::Stale { .. })) => Ok(revision),
-        (_, Outcome::Refused(refusal)) => {
+        (revision, Outcome::Rejected(Rejection::Stale { .. })) => Ok(revision),
+        (_, Outcome::Rejected(refusal)) => {
             tracing::error!(%refusal, "a ban could not be made");
             Err(refusal.to_string())
         }
@@ -234,7 +234,7 @@ pub(super) async fn propose(
     };
     let request = RequestId(crate::admin::border::random::<16>()?);
     let committed = cluster
-        .propose(request, command, deadline)
+        .propose(request, command.encode(), deadline)
         .await
         .map_err(|error| error.to_string())?;
     Ok((committed.revision, committed.outcome))

@@ -11,7 +11,6 @@ use tokio::sync::watch;
 use super::limits;
 use crate::admin::peers;
 use crate::catalog::Catalog;
-use crate::catalog::level::CLOCKS_COMPARED;
 use crate::clock::{Clock, UnixMillis};
 
 /// The route by which a node tells what its machine's clock shows.
@@ -61,11 +60,6 @@ impl Clocks {
         let (status, level) = (cluster.status(), cluster.feature_level());
         // Not applied yet: who the others are is not known, and this node may not be alone.
         if level == 0 || !status.members.contains_key(&status.node) {
-            return;
-        }
-        // Before that level a member may not know the question.
-        if level < CLOCKS_COMPARED {
-            self.of_cluster.agree(0);
             return;
         }
         let voters = status.members.iter().filter(|(_, member)| member.voter);

@@ -30,9 +30,9 @@ pub fn certificates(view: &View) -> Vec<End> {
 }
 
 /// Of revocation lists: when the next one is due.
-pub fn revocation_lists(view: &View) -> Vec<End> {
+pub fn crls(view: &View) -> Vec<End> {
     let authorities = view.authorities.iter().filter_map(|(name, object)| {
-        let lists = object.spec.revocation_lists.iter();
+        let lists = object.spec.crls.iter();
         end(
             "authority",
             name,
@@ -97,7 +97,7 @@ mod tests {
                 told.into_iter().collect()
             };
             assert_eq!(certificates(&view), told(certificate), "{what}");
-            assert_eq!(revocation_lists(&view), told(list), "{what}");
+            assert_eq!(crls(&view), told(list), "{what}");
         }
     }
 }

@@ -13,7 +13,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use super::{bans, limits};
 use crate::catalog::limits::HOLDINGS_MAX;
 use crate::catalog::{
-    Actor, Catalog, Command, Holding, Lock, Outcome, Place, Refusal, SignedOut, Transaction, ViewSource,
+    Actor, Catalog, Command, EphemeralOp, Lock, Outcome, Rejection, SignedOut, StoragePath, Transaction, ViewSource,
 };
 use crate::clock::{Clock, UnixMillis};
 use crate::ids::Name;
@@ -104,7 +104,7 @@ impl Untold {
 }
 
 impl Holdings {
-    async fn change(&self, holding: Holding) -> Result<(), NotLocked> {
+    async fn change(&self, holding: EphemeralOp) -> Result<(), NotLocked> {
         let _turn = self.under_way.turn(holding.account()).await?;
         let command = Command {
             actor: Actor::Account {
@@ -119,7 +119,9 @@ impl Holdings {
             },
         };
         let random = crate::admin::border::random::<16>().map_err(NotLocked::Unavailable)?;
-        let proposed = self.cluster.propose(RequestId(random), command, limits::HOLDING_MAX);
+        let proposed = self
+            .cluster
+            .propose(RequestId(random), command.encode(), limits::HOLDING_MAX);
         let committed = proposed
             .await
             .map_err(|error: ProposeError| NotLocked::Unavailable(error.to_string()))?;
@@ -128,18 +130,18 @@ impl Holdings {
         applied.map_err(|error| NotLocked::Unavailable(error.to_string()))?;
         match committed.outcome {
             Outcome::Applied => Ok(()),
-            Outcome::Refused(Refusal::Locked { token }) => {
+            Outcome::Rejected(Rejection::Locked { token }) => {
                 // It may have been released since it was in the way.
                 let other = (self.views)().held.lock(token).cloned();
                 Err(other.map_or(NotLocked::Gone, |lock| NotLocked::Held(Box::new(Lock::clone(&lock)))))
             }
-            Outcome::Refused(refusal) => Err(NotLocked::Refused(refusal.to_string())),
+            Outcome::Rejected(refusal) => Err(NotLocked::Refused(refusal.to_string())),
         }
     }
 
     /// Ends a web session on all nodes; one that the cluster cannot be told of now stays untold.
     async fn sign_out(&self, session: u128, ended: SignedOut) -> Result<(), NotLocked> {
-        let done = self.change(Holding::SignOut { session, ended }).await;
+        let done = self.change(EphemeralOp::SignOut { session, ended }).await;
         if !matches!(done, Err(NotLocked::Unavailable(_))) {
             self.untold.answered(session, done.is_ok());
         }
@@ -156,7 +158,7 @@ impl Holdings {
 }
 
 impl Locks for Holdings {
-    fn held(&self, place: &Place, below: bool) -> Vec<Arc<Lock>> {
+    fn held(&self, place: &StoragePath, below: bool) -> Vec<Arc<Lock>> {
         (self.views)().held.locks_on(place, below, self.clock.now())
     }
 
@@ -169,15 +171,15 @@ impl Locks for Holdings {
     }
 
     fn take(&self, lock: Lock) -> BoxFuture<'_, Result<(), NotLocked>> {
-        Box::pin(self.change(Holding::Take(lock)))
+        Box::pin(self.change(EphemeralOp::Take(lock)))
     }
 
     fn renew(&self, token: u128, account: Name, until: UnixMillis) -> BoxFuture<'_, Result<(), NotLocked>> {
-        Box::pin(self.change(Holding::Renew { token, account, until }))
+        Box::pin(self.change(EphemeralOp::Renew { token, account, until }))
     }
 
     fn release(&self, token: u128, account: Name) -> BoxFuture<'_, Result<(), NotLocked>> {
-        Box::pin(self.change(Holding::Release { token, account }))
+        Box::pin(self.change(EphemeralOp::Release { token, account }))
     }
 }
 

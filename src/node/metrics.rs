@@ -28,7 +28,7 @@ pub struct Scrape<'a> {
     /// When certificates end.
     pub certificates: &'a [End],
     /// When revocation lists are due.
-    pub revocation_lists: &'a [End],
+    pub crls: &'a [End],
     /// The catalog's storages, and whether this node found each unhealthy when it used it last.
     pub storages: &'a [(Name, bool)],
     /// What the listeners have counted.
@@ -207,7 +207,7 @@ fn service_families(scrape: &Scrape<'_>) -> Vec<MetricFamily> {
         gauge(
             "argosy_revocation_list_next_update_seconds",
             "When an authority's next revocation list is due, in seconds since 1970.",
-            ends(scrape.revocation_lists),
+            ends(scrape.crls),
         ),
         gauge("argosy_sessions", "Live sessions on this node.", sessions.collect()),
         gauge(

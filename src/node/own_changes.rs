@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 
 use super::limits;
 use crate::auth::{ChangeOwnAccount, NotWritten, OwnChange};
-use crate::catalog::{Actor, Catalog, Command, Expected, Kind, ObjectKey, Outcome, Refusal, Spec, Transaction};
+use crate::catalog::{Actor, Catalog, Command, Expected, Kind, ObjectKey, Outcome, Rejection, Spec, Transaction};
 use crate::clock::Clock;
 use crate::events::{Event, Journal};
 
@@ -42,15 +42,18 @@ impl OwnChanges {
         };
         let request = RequestId(crate::admin::border::random::<16>().map_err(NotWritten::Refused)?);
         let unknown = |error: argosy_cluster::ProposeError| NotWritten::Unknown(error.to_string());
-        let proposed = self.cluster.propose(request, command, limits::OWN_CHANGE_MAX).await;
+        let proposed = self
+            .cluster
+            .propose(request, command.encode(), limits::OWN_CHANGE_MAX)
+            .await;
         let committed = proposed.map_err(unknown)?;
         // Who tries again must see what was in the way.
         let applied = self.cluster.applied(committed.revision, limits::OWN_CHANGE_MAX).await;
         applied.map_err(|error| NotWritten::Unknown(error.to_string()))?;
         match committed.outcome {
             Outcome::Applied => Ok(committed.revision),
-            Outcome::Refused(Refusal::Stale { .. }) => Err(NotWritten::Stale),
-            Outcome::Refused(refusal) => Err(NotWritten::Refused(refusal.to_string())),
+            Outcome::Rejected(Rejection::Stale { .. }) => Err(NotWritten::Stale),
+            Outcome::Rejected(refusal) => Err(NotWritten::Refused(refusal.to_string())),
         }
     }
 

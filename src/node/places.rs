@@ -1,4 +1,4 @@
-//! Carries the places of accounts that have a `sessions_max` of their own: a login's question to the leader, and what each
+//! Carries the places of accounts that have a `max_sessions` of their own: a login's question to the leader, and what each
 //! node tells all others.
 //!
 //! Counting is left to `session::places`. Before all nodes know these questions each counts for itself.
@@ -14,7 +14,6 @@ use tokio::time::{Instant, MissedTickBehavior};
 use super::bans::Desk;
 use crate::admin::peers;
 use crate::catalog::Catalog;
-use crate::catalog::level::SESSIONS_COUNTED;
 use crate::session::Registry;
 use crate::session::places::{ASKED_MAX, Leader, News, TOLD_EVERY, Wish};
 
@@ -38,8 +37,10 @@ impl Leader for PlacesLeader {
 
 async fn ask(cluster: Cluster<Catalog>, wish: Wish) -> Result<bool, String> {
     let status = cluster.status();
-    let is_led = status.quorum && status.feature_level >= SESSIONS_COUNTED;
-    let leader = status.leader.filter(|_| is_led).ok_or("nobody counts for all nodes")?;
+    let leader = status
+        .leader
+        .filter(|_| status.quorum)
+        .ok_or("nobody counts for all nodes")?;
     let answer = cluster.call(leader, GIVE, peers::encode(&wish)?, ASKED_MAX).await;
     let answer = answer.map_err(|error| format!("the leader did not count: {error:?}"))?;
     peers::decode(GIVE, &answer)
@@ -74,7 +75,7 @@ pub async fn tell(cluster: Cluster<Catalog>, registry: Arc<Registry>, mut stop: 
             }
         };
         let news = registry.news(all);
-        if news.is_empty() || cluster.feature_level() < SESSIONS_COUNTED {
+        if news.is_empty() {
             continue;
         }
         let Ok(news) = peers::encode(&news) else {

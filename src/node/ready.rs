@@ -32,17 +32,18 @@ mod tests {
     use super::*;
     use crate::catalog::testing::object;
     use crate::catalog::{Service, Settings};
+    use crate::units::TimeSpan;
 
     #[test]
     fn a_node_is_ready_as_long_as_it_lets_anybody_in() {
-        let check = |staleness_max: Option<u32>, revision: u64, failed: &[&str], expected: &[&str]| {
+        let check = |staleness_max: Option<u64>, revision: u64, failed: &[&str], expected: &[&str]| {
             let mut view = View::default();
             for name in ["one", "two"] {
                 let service = object(name, Service::sftp(22, Vec::new()));
                 view.services.insert(service.name.clone(), service);
             }
             let settings = Settings {
-                staleness_max_seconds: staleness_max,
+                max_staleness: staleness_max.map(TimeSpan::secs),
                 ..Settings::default()
             };
             let settings = object("cluster", settings);

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use super::{bans, limits};
 use crate::admin::certificates::limits::REVOCATIONS_BYTES_MAX;
 use crate::admin::certificates::pem;
-use crate::admin::shapes::authority::acceptable;
+use crate::admin::dto::check_crl;
 use crate::catalog::{Authority, Catalog, Expected, Kind, ObjectKey, Outcome, RevocationSource, Spec, Transaction};
 use crate::clock::{Clock, UnixMillis};
 use crate::events::{Event, Journal};
@@ -120,7 +120,7 @@ impl Revocations {
         let deadline = limits::REVOCATION_CHANGE_MAX;
         match bans::propose(&self.cluster, &self.node, now, transaction, deadline).await? {
             (_, Outcome::Applied) => Ok("it is newer, and put in place"),
-            (_, Outcome::Refused(refusal)) => Err(format!("it was not put in place: {refusal}")),
+            (_, Outcome::Rejected(refusal)) => Err(format!("it was not put in place: {refusal}")),
         }
     }
 }
@@ -142,10 +142,10 @@ fn with_list(authority: &Authority, list: RevocationList, now: UnixMillis) -> Re
         let present = present.facts();
         present.is_some_and(|present| present.issuer_der == facts.issuer_der)
     };
-    let mut lists = authority.revocation_lists.clone();
+    let mut lists = authority.crls.clone();
     let present = lists.iter().find(|list| same_issuer(list));
-    let stale_from = (!authority.takes_stale_lists).then_some(now);
-    let acceptable = acceptable(&list, &authority.certificates, Some(authority), stale_from);
+    let stale_from = (!authority.allow_stale_crl).then_some(now);
+    let acceptable = check_crl(&list, &authority.certificates, Some(authority), stale_from);
     acceptable.map_err(|reason| format!("the list {reason}"))?;
     if let Some(present) = present.and_then(RevocationList::facts)
         && !facts.is_newer_than(present)
@@ -161,7 +161,7 @@ fn with_list(authority: &Authority, list: RevocationList, now: UnixMillis) -> Re
         ));
     }
     Ok(Some(Authority {
-        revocation_lists: lists,
+        crls: lists,
         ..authority.clone()
     }))
 }
@@ -210,7 +210,7 @@ mod tests {
             match (found, expected) {
                 (Ok(found), Ok(changes)) => {
                     assert_eq!(found.is_some(), changes);
-                    assert!(found.is_none_or(|found| found.revocation_lists == [list]));
+                    assert!(found.is_none_or(|found| found.crls == [list]));
                 }
                 (Err(reason), Err(part)) => assert!(reason.contains(part), "{reason}"),
                 (found, expected) => panic!("{found:?} is not {expected:?}"),

@@ -72,10 +72,10 @@ fn news(view: &View, used: BTreeSet<Name>, now: UnixMillis) -> (u32, Vec<Name>) 
 
 async fn propose(cluster: &Cluster<Catalog>, command: Command, report_max: Duration) -> Result<(), String> {
     let request = RequestId(crate::admin::border::random::<16>()?);
-    let proposed = cluster.propose(request, command, report_max).await;
+    let proposed = cluster.propose(request, command.encode(), report_max).await;
     match proposed.map_err(|error| error.to_string())?.outcome {
         Outcome::Applied => Ok(()),
-        Outcome::Refused(refusal) => Err(refusal.to_string()),
+        Outcome::Rejected(refusal) => Err(refusal.to_string()),
     }
 }
 

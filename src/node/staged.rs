@@ -1,7 +1,7 @@
 //! Looks after staged uploads that nobody will finish: this node's own at start, and later on a storage that was not
 //! mounted then; departed nodes' by age.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use argosy_cluster::Cluster;
 use tokio::sync::watch;
@@ -37,7 +37,7 @@ pub async fn clean(vfs: Vfs, cluster: Cluster<Catalog>, clocks: Clocks, mut stop
             continue;
         }
         let members: Vec<u64> = cluster.status().members.keys().map(|node| node.0).collect();
-        let age = Duration::from_secs(cluster.view().settings().staged_age_max_seconds.into());
+        let age = cluster.view().settings().max_staged_age.0;
         vfs.clean_departed(&members, age).await;
     }
 }
@@ -82,6 +82,8 @@ impl Ages {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 
-use crate::catalog::{Lock, Place};
+use crate::catalog::{Lock, StoragePath};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 
@@ -14,7 +14,7 @@ use crate::ids::Name;
 pub trait Locks: Send + Sync {
     /// The locks that hold now and concern the place itself, a folder above it with everything under it, or, where
     /// `below`, something under it; as far as this node knows.
-    fn held(&self, place: &Place, below: bool) -> Vec<Arc<Lock>>;
+    fn held(&self, place: &StoragePath, below: bool) -> Vec<Arc<Lock>>;
     /// Waits until this node knows every lock that was taken anywhere before; `false`: the cluster could not be asked,
     /// and what this node knows has to do.
     fn catch_up(&self) -> BoxFuture<'_, bool>;
@@ -65,12 +65,12 @@ pub mod testing {
     use std::sync::{Mutex, MutexGuard, PoisonError};
 
     use super::*;
-    use crate::catalog::{Held, Holding, Refusal, SignedOut};
+    use crate::catalog::{EphemeralOp, EphemeralState, Rejection, SignedOut};
     use crate::clock::Clock;
 
     /// Locks and ended sessions of no cluster.
     pub struct InMemory {
-        held: Mutex<Held>,
+        held: Mutex<EphemeralState>,
         clock: Clock,
     }
 
@@ -81,15 +81,15 @@ pub mod testing {
             Arc::new(Self { held, clock })
         }
 
-        fn lock(&self) -> MutexGuard<'_, Held> {
+        fn lock(&self) -> MutexGuard<'_, EphemeralState> {
             self.held.lock().unwrap_or_else(PoisonError::into_inner)
         }
 
-        fn change(&self, holding: &Holding) -> BoxFuture<'_, Result<(), NotLocked>> {
+        fn change(&self, holding: &EphemeralOp) -> BoxFuture<'_, Result<(), NotLocked>> {
             let mut held = self.lock();
             let done = match held.change(holding, self.clock.now()) {
                 Ok(_) => Ok(()),
-                Err(Refusal::Locked { token }) => {
+                Err(Rejection::Locked { token }) => {
                     let other = held.lock(token).map(|lock| Box::new(Lock::clone(lock)));
                     Err(other.map_or(NotLocked::Gone, NotLocked::Held))
                 }
@@ -100,7 +100,7 @@ pub mod testing {
     }
 
     impl Locks for InMemory {
-        fn held(&self, place: &Place, below: bool) -> Vec<Arc<Lock>> {
+        fn held(&self, place: &StoragePath, below: bool) -> Vec<Arc<Lock>> {
             self.lock().locks_on(place, below, self.clock.now())
         }
 
@@ -109,15 +109,15 @@ pub mod testing {
         }
 
         fn take(&self, lock: Lock) -> BoxFuture<'_, Result<(), NotLocked>> {
-            self.change(&Holding::Take(lock))
+            self.change(&EphemeralOp::Take(lock))
         }
 
         fn renew(&self, token: u128, account: Name, until: UnixMillis) -> BoxFuture<'_, Result<(), NotLocked>> {
-            self.change(&Holding::Renew { token, account, until })
+            self.change(&EphemeralOp::Renew { token, account, until })
         }
 
         fn release(&self, token: u128, account: Name) -> BoxFuture<'_, Result<(), NotLocked>> {
-            self.change(&Holding::Release { token, account })
+            self.change(&EphemeralOp::Release { token, account })
         }
     }
 
@@ -131,7 +131,7 @@ pub mod testing {
                 return Box::pin(std::future::ready(Err(refusal.to_string())));
             }
             let ended = SignedOut { account, until };
-            let done = self.change(&Holding::SignOut { session, ended });
+            let done = self.change(&EphemeralOp::SignOut { session, ended });
             Box::pin(async move { done.await.map_err(|error| error.to_string()) })
         }
     }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::held::{EndedWebSessions, Locks};
 use super::own_sessions::OwnSessions;
 use crate::auth::{self, Authenticator};
-use crate::catalog::{Object, Service, ViewSource};
+use crate::catalog::{Network, Object, Service, ViewSource};
 use crate::clock::Clock;
 use crate::events::{Event, Journal};
 use crate::ids::{Name, SessionId};
@@ -99,15 +99,15 @@ impl Node {
     pub fn terms(&self, settings: &Service) -> Terms {
         Terms {
             unauthenticated: PermitLimits {
-                all: settings.unauthenticated_max,
-                per_address: settings.unauthenticated_per_address_max,
+                all: settings.max_unauthenticated,
+                per_address: settings.max_unauthenticated_per_address,
             },
             connections: PermitLimits {
-                all: settings.connections_max,
-                per_address: settings.connections_per_address_max,
+                all: settings.max_connections,
+                per_address: settings.max_connections_per_address,
             },
-            proxy_networks: settings.proxy_networks_on(&self.name).to_vec(),
-            sources: settings.sources.clone(),
+            proxy_networks: Network::to_ip_nets(settings.proxy_networks_on(&self.name)),
+            sources: Network::to_ip_nets(&settings.allowed_networks),
         }
     }
 
@@ -128,9 +128,9 @@ impl Node {
         } = arrival;
         let view = (self.views)();
         let account = view.account(principal.account.as_str());
-        let account_max = account.and_then(|account| account.spec.sessions_max);
+        let account_max = account.and_then(|account| account.spec.max_sessions);
         // A connection may be older than the limit, and bring many sessions.
-        let latest = view.services.get(service).map(|latest| latest.spec.sessions_max);
+        let latest = view.services.get(service).map(|latest| latest.spec.max_sessions);
         let mut id = [0; 16];
         let random = aws_lc_rs::rand::fill(&mut id);
         random.map_err(|_| NotBegun::Refused("the random generator failed".to_owned()))?;
@@ -141,7 +141,7 @@ impl Node {
             peer,
             started_at: self.clock.now(),
             account_max,
-            service_max: latest.unwrap_or(settings.sessions_max),
+            service_max: latest.unwrap_or(settings.max_sessions),
         };
         let registered = self.registry.register(SessionId(u128::from_le_bytes(id)), new);
         let registered = registered.map_err(NotBegun::TooMany)?;

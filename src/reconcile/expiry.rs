@@ -129,7 +129,7 @@ fn items(view: &View) -> BTreeSet<Item> {
             ends: facts.not_after,
             days_max: u32::MAX,
         }));
-        for facts in object.spec.revocation_lists.iter().filter_map(|list| list.facts()) {
+        for facts in object.spec.crls.iter().filter_map(|list| list.facts()) {
             let Some(next) = facts.next_update else { continue };
             // A list that comes every week is not about to end all the time.
             let half = next.0.saturating_sub(facts.this_update.0) / 2 / DAY_MILLIS;
@@ -174,7 +174,7 @@ mod tests {
                 chain: vec![x509::Certificate::read(made.der()).unwrap()],
                 key: CertificateKey {
                     public: Vec::new(),
-                    sealed_private: Vec::new(),
+                    private: Default::default(),
                 },
             }),
             requested: None,
@@ -194,7 +194,7 @@ mod tests {
         HostKey {
             algorithm: key.algorithm().to_string(),
             public: public.to_openssh().unwrap(),
-            sealed_private: Vec::new(),
+            private: Default::default(),
             certificate: Some(builder.sign(&random()).unwrap().to_openssh().unwrap()),
             created_at: UnixMillis(0),
         }

@@ -10,7 +10,7 @@ use zeroize::Zeroizing;
 
 use super::limits;
 use crate::auth::HostIdentity;
-use crate::catalog::{HostKey, Service, View};
+use crate::catalog::{HostKey, Kind, Ref, Secret, Service, View};
 use crate::ids::Name;
 
 /// Opens what the cluster has sealed: context and sealed bytes to secret, or why not.
@@ -24,11 +24,6 @@ pub type Opened = BTreeMap<Name, Arc<HostIdentity>>;
 /// Why a key is not open yet that others could open.
 pub const LATE: &str = "no answer in time from the members that hold its data key";
 
-/// The context under which a host key is sealed.
-pub fn context(name: &Name) -> Vec<u8> {
-    format!("host-key/{name}").into_bytes()
-}
-
 /// What `service` shows: the first key of each algorithm in its list, where that is open. A later one waits for its turn,
 /// also where the first cannot be opened, and also with a certificate, which OpenSSH asks for before the plain key that
 /// it knows: clients would take the node for an impostor.
@@ -38,7 +33,7 @@ pub fn shown(view: &View, service: &Service, opened: &Opened) -> Vec<Arc<HostIde
         let key = view.host_keys.get(*name);
         key.is_none_or(|key| seen.insert(key.spec.algorithm.clone()))
     };
-    let first = service.host_keys.iter().filter(is_first);
+    let first = service.host_keys.iter().map(Ref::name).filter(is_first);
     first.filter_map(|name| opened.get(name).cloned()).collect()
 }
 
@@ -96,7 +91,7 @@ impl HostKeys {
     }
 
     async fn open(&self, name: &Name, key: &HostKey, until: Instant) -> Result<HostIdentity, String> {
-        let opening = (self.unseal)(context(name), key.sealed_private.clone());
+        let opening = (self.unseal)(Secret::context(Kind::HostKey, name), key.private.sealed.clone());
         let secret = match tokio::time::timeout_at(until, opening).await {
             Ok(opened) => opened?,
             Err(_) => return Err(LATE.to_owned()),
@@ -126,14 +121,14 @@ mod tests {
             let key = HostKey {
                 algorithm: algorithm.to_owned(),
                 public,
-                sealed_private: Vec::new(),
+                private: Default::default(),
                 certificate: None,
                 created_at: UnixMillis(0),
             };
             let name = Name::parse(word).unwrap();
             view.host_keys.insert(name.clone(), object(word, key));
             all.insert(name.clone(), Arc::new(HostIdentity::parse(&private, None).unwrap()));
-            service.host_keys.push(name);
+            service.host_keys.push(name.into());
         }
         for (closed, expected) in [("", &["present", "other"][..]), ("present", &["other"])] {
             let mut opened = all.clone();

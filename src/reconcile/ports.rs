@@ -284,8 +284,8 @@ impl Port {
 
 /// What the connections of a service get to end by themselves; nothing if it was removed.
 fn drain_time(view: &View, name: &Name) -> Duration {
-    let seconds = view.services.get(name).map_or(0, |service| service.spec.drain_seconds);
-    Duration::from_secs(seconds.into())
+    let service = view.services.get(name);
+    service.map_or(Duration::ZERO, |service| service.spec.drain.0)
 }
 
 #[cfg(test)]

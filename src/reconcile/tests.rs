@@ -50,8 +50,8 @@ fn view(revision: u64, enabled: bool) -> View {
         keys: Vec::new(),
         home: None,
         mounts: Vec::new(),
-        sources: Vec::new(),
-        sessions_max: None,
+        allowed_networks: Vec::new(),
+        max_sessions: None,
         ..Account::default()
     };
     view.accounts.insert(name("alice"), object("alice", account));
@@ -60,7 +60,7 @@ fn view(revision: u64, enabled: bool) -> View {
     let key = crate::catalog::HostKey {
         algorithm: "ssh-ed25519".to_owned(),
         public: String::new(),
-        sealed_private: Vec::new(),
+        private: Default::default(),
         certificate: None,
         created_at: UnixMillis(0),
     };

@@ -11,8 +11,7 @@ use tokio::time::Instant;
 
 use super::host_keys::{LATE, Unseal};
 use super::limits;
-use crate::catalog::certificate::context;
-use crate::catalog::{Certificate, Service, ServiceKind, TlsSettings, View};
+use crate::catalog::{Certificate, Kind, Secret, Service, ServiceKind, TlsSettings, View};
 use crate::clock::Clock;
 use crate::ids::Name;
 use crate::listener::TlsSource;
@@ -103,9 +102,11 @@ impl Handshakes {
     fn recipe(&self, service: &Service, view: &View) -> Recipe {
         let settings = &service.tls;
         let certificates = settings.certificates.iter();
-        let certificates = certificates.filter_map(|name| Some((name.clone(), self.opened.get(name)?.revision)));
+        let certificates =
+            certificates.filter_map(|name| Some((name.name().clone(), self.opened.get(name.name())?.revision)));
         let authorities = settings.authorities.iter();
-        let authorities = authorities.filter_map(|name| Some((name.clone(), view.authorities.get(name)?.revision)));
+        let authorities =
+            authorities.filter_map(|name| Some((name.name().clone(), view.authorities.get(name.name())?.revision)));
         let (certificates, authorities) = (certificates.collect(), authorities.collect());
         (service.kind, settings.clone(), certificates, authorities)
     }
@@ -113,7 +114,7 @@ impl Handshakes {
     fn build(&self, name: &Name, service: &Service, view: &View) -> Result<Built, String> {
         let settings = &service.tls;
         let identities = settings.certificates.iter();
-        let identities = identities.filter_map(|name| Some(self.opened.get(name)?.identity.clone()));
+        let identities = identities.filter_map(|name| Some(self.opened.get(name.name())?.identity.clone()));
         let authorities = settings.authorities.iter();
         let ingredients = Ingredients {
             service: name,
@@ -121,7 +122,7 @@ impl Handshakes {
             settings,
             identities: identities.collect(),
             authorities: authorities
-                .filter_map(|name| Some(&view.authorities.get(name)?.spec))
+                .filter_map(|name| Some(&view.authorities.get(name.name())?.spec))
                 .collect(),
             secret: self.secret.clone(),
             clock: self.clock.clone(),
@@ -176,7 +177,10 @@ impl Handshakes {
         let Some(issued) = &certificate.issued else {
             return Err("nobody has signed it yet".to_owned());
         };
-        let opening = (self.unseal)(context(name), issued.key.sealed_private.clone());
+        let opening = (self.unseal)(
+            Secret::context(Kind::Certificate, name),
+            issued.key.private.sealed.clone(),
+        );
         let secret = match tokio::time::timeout_at(until, opening).await {
             Ok(opened) => opened?,
             Err(_) => return Err(LATE.to_owned()),

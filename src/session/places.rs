@@ -1,4 +1,4 @@
-//! An account's own `sessions_max` holds over all nodes: each session of such an account takes one of its places.
+//! An account's own `max_sessions` holds over all nodes: each session of such an account takes one of its places.
 //!
 //! Who signs in to it asks the leader once. The leader counts a place from the moment in which it gives it, so that
 //! logins that arrive together on several nodes never get more than there are. Every node tells all others at once what
@@ -186,7 +186,7 @@ impl Session {
         let _ = self.place.set(place);
     }
 
-    /// Whether its account has a `sessions_max` of its own, and it so takes a place.
+    /// Whether its account has a `max_sessions` of its own, and it so takes a place.
     pub fn counts(&self, counts: bool) {
         self.counts.store(counts, Ordering::Relaxed);
     }

@@ -26,7 +26,7 @@ const NAMES_LOOKED_AT: usize = 16;
 #[derive(Default)]
 pub(super) struct Case {
     /// The roots that were looked at, and what the settings said then.
-    looked: Mutex<BTreeMap<Name, (Vec<u8>, bool)>>,
+    looked: Mutex<BTreeMap<Name, (String, bool)>>,
     /// `None`: there are none.
     found: ArcSwapOption<FoundIgnoring>,
 }
@@ -46,7 +46,7 @@ impl Case {
     fn knows(&self, storage: &Object<Storage>) -> bool {
         let looked = self.looked.lock().unwrap_or_else(PoisonError::into_inner);
         let at = looked.get(&storage.name);
-        at.is_some_and(|(root, said)| *root == storage.spec.root && *said == storage.spec.ignores_case)
+        at.is_some_and(|(root, said)| *root == storage.spec.root && *said == storage.spec.case_insensitive)
     }
 
     /// Notes whether a storage ignores case `unsaid`; whether it did so before.
@@ -54,7 +54,7 @@ impl Case {
         let (name, spec) = (&storage.name, &storage.spec);
         // Held to the end: of two that note something, neither is lost.
         let mut looked = self.looked.lock().unwrap_or_else(PoisonError::into_inner);
-        looked.insert(name.clone(), (spec.root.clone(), spec.ignores_case));
+        looked.insert(name.clone(), (spec.root.clone(), spec.case_insensitive));
         let mut found = self.found().as_deref().cloned().unwrap_or_default();
         let before = found.remove(name).is_some();
         if unsaid {
@@ -77,7 +77,7 @@ impl Inner {
     /// The same whatever was found before: by now something else may be mounted there.
     pub(super) fn look_again_for_case(&self, root: &Root, storage: &Object<Storage>) {
         let Some(ignores) = ignores(root) else { return };
-        let unsaid = !storage.spec.ignores_case && ignores;
+        let unsaid = !storage.spec.case_insensitive && ignores;
         let before = self.case.note(storage, unsaid);
         let storage = &storage.name;
         if unsaid && !before {
@@ -99,7 +99,7 @@ impl Inner {
     pub(super) fn unhealthy(&self) -> Vec<Name> {
         let mut names = self.health.unhealthy();
         let view = (self.view)();
-        let unsaid = |storage: &Object<Storage>| !storage.spec.ignores_case && self.case.is_found(storage);
+        let unsaid = |storage: &Object<Storage>| !storage.spec.case_insensitive && self.case.is_found(storage);
         let hangs = |storage: &Object<Storage>| self.pool(storage).hangs(Instant::now());
         let others = view
             .storages
@@ -112,8 +112,8 @@ impl Inner {
     }
 
     /// Whether a storage ignores case, by its setting or by what was found.
-    pub(super) fn ignores_case(&self, storage: &Object<Storage>) -> bool {
-        storage.spec.ignores_case || self.case.is_found(storage)
+    pub(super) fn case_insensitive(&self, storage: &Object<Storage>) -> bool {
+        storage.spec.case_insensitive || self.case.is_found(storage)
     }
 
     /// Refuses what would pass a denial on a storage that ignores case. `rel`, relative to its root, must hold no name by
@@ -145,7 +145,7 @@ impl Inner {
     /// Whether [`check_names`](Self::check_names) has to ask the disk about a path.
     pub(super) fn has_doubtful_names(&self, storage: &Object<Storage>, rel: &[u8]) -> bool {
         let mut names = rel.split(|byte| *byte == b'/');
-        self.ignores_case(storage) && names.any(|name| is_cut(name) || may_be_anothers(name))
+        self.case_insensitive(storage) && names.any(|name| is_cut(name) || may_be_anothers(name))
     }
 }
 

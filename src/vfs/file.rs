@@ -202,7 +202,7 @@ impl Core {
 
     /// Refuses an upload that would become larger than the limits let it; then it is not published either.
     pub(super) fn check_size(&self, size: u64) -> Result<(), VfsError> {
-        let Some(max) = self.writes.as_ref().and_then(Right::upload_bytes_max) else {
+        let Some(max) = self.writes.as_ref().and_then(Right::max_upload_size) else {
             return Ok(());
         };
         if size <= max {
@@ -215,18 +215,18 @@ impl Core {
     /// pool.
     pub(super) fn check_announced(&self, bytes: u64) -> Result<(), VfsError> {
         self.check_size(bytes)?;
-        check_reserve(&self.fd, self.place.storage.spec.reserve_bytes.saturating_add(bytes))
+        check_reserve(&self.fd, self.place.storage.spec.reserve.0.saturating_add(bytes))
     }
 
     /// How many of `more` bytes at `offset` the limit still has room for.
     pub(super) fn within_size(&self, offset: u64, more: u64) -> u64 {
-        let max = self.writes.as_ref().and_then(Right::upload_bytes_max);
+        let max = self.writes.as_ref().and_then(Right::max_upload_size);
         max.map_or(more, |max| more.min(max.saturating_sub(offset)))
     }
 
     /// [`Self::check_size`] for the file as it is and `more` bytes at its end; runs on the pool.
     fn check_end(&self, more: u64) -> Result<(), VfsError> {
-        if self.writes.as_ref().and_then(Right::upload_bytes_max).is_none() {
+        if self.writes.as_ref().and_then(Right::max_upload_size).is_none() {
             return Ok(());
         }
         let size = self.attributes()?.size;
@@ -318,7 +318,7 @@ impl Core {
         if self.append {
             self.check_end(more)?;
         }
-        let reserve = self.place.storage.spec.reserve_bytes;
+        let reserve = self.place.storage.spec.reserve.0;
         let written = self.counts.written.load(Ordering::Relaxed) + more;
         let checked = self.counts.room_checked.load(Ordering::Relaxed);
         if reserve == 0 || written < checked.saturating_add(ROOM_CHECK_BYTES) {

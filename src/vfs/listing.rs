@@ -59,19 +59,19 @@ pub(super) struct Reader {
 struct Given {
     names: BTreeSet<Bytes>,
     /// They are folded: the disk may have one in another spelling.
-    ignores_case: bool,
+    case_insensitive: bool,
 }
 
 impl Given {
     fn insert(&mut self, name: &Bytes) {
-        self.names.insert(match self.ignores_case {
+        self.names.insert(match self.case_insensitive {
             true => folded(name).into(),
             false => name.clone(),
         });
     }
 
     fn contains(&self, name: &[u8]) -> bool {
-        match self.ignores_case {
+        match self.case_insensitive {
             true => self.names.contains(folded(name).as_slice()),
             false => self.names.contains(name),
         }
@@ -106,8 +106,8 @@ pub(super) fn virtual_folder(now: UnixMillis) -> Attributes {
 fn mount_names(access: &Access, path: &VirtualPath, now: UnixMillis) -> BTreeMap<Bytes, Attributes> {
     access
         .mounts()
-        .filter(|mount| access.reaches(&mount.at))
-        .filter_map(|mount| mount.at.below(path))
+        .filter(|mount| access.reaches(&mount.path))
+        .filter_map(|mount| mount.path.below(path))
         .filter_map(|below| below.split(|byte| *byte == b'/').next())
         .filter(|name| !name.is_empty())
         .map(|name| (Bytes::copy_from_slice(name), virtual_folder(now)))
@@ -162,7 +162,7 @@ impl Reader {
         }
         first.extend(mount_attributes(asker, &access, &spot, &path));
         let given = Given {
-            ignores_case: asker.inner.ignores_case(&spot.place.storage),
+            case_insensitive: asker.inner.case_insensitive(&spot.place.storage),
             ..Given::default()
         };
         Ok(Self {
@@ -275,7 +275,7 @@ fn mount_attributes(asker: &Asker, access: &Access, spot: &Spot, path: &VirtualP
     for (name, attributes) in &mut names {
         let Ok(child) = path.join(name) else { continue };
         // The first at a place hides the others.
-        let there = access.mounts().find(|mount| mount.at == child);
+        let there = access.mounts().find(|mount| mount.path == child);
         let here = |mount: &&Mount| mount.storage == spot.place.storage.name;
         let Some(mount) = there.filter(here) else {
             continue;

@@ -200,7 +200,7 @@ impl Vfs {
         }
     }
 
-    /// From now on nothing is done while `confirmed` is above the settings' `staleness_max_seconds`; the first that is
+    /// From now on nothing is done while `confirmed` is above the settings' `max_staleness`; the first that is
     /// given stays.
     pub fn refuse_when_older(&self, confirmed: AgeSource) {
         let _ = self.inner.confirmed.set(confirmed);

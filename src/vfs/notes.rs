@@ -35,7 +35,7 @@ impl Vfs {
         session: &Arc<Session>,
         path: &VirtualPath,
         changing: bool,
-    ) -> Result<Option<catalog::Place>, VfsError> {
+    ) -> Result<Option<catalog::StoragePath>, VfsError> {
         let asker = self.asker(session);
         let Some(place) = asker.place(path)? else {
             return Ok(None);
@@ -51,7 +51,7 @@ impl Vfs {
         let path = VirtualPath::parse(&rel).and_then(|path| storage.spec.spelled(path));
         let path = path.map_err(|error| VfsError::InvalidName(error.to_string()))?;
         let storage = storage.name.clone();
-        Ok(Some(catalog::Place { storage, path }))
+        Ok(Some(catalog::StoragePath { storage, path }))
     }
 
     /// The note of a file or folder, behind a link; empty: none. Allowed as [`attributes`](Self::attributes) is.

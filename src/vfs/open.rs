@@ -200,7 +200,7 @@ impl Opening<'_> {
             _ => self.open_again(&spot)?,
         };
         if self.options.write {
-            check_reserve(&fd, spot.place.storage.spec.reserve_bytes)?;
+            check_reserve(&fd, spot.place.storage.spec.reserve.0)?;
             partial::refuse_mix(self.asker, &spot, &state)?;
         }
         let asker = self.asker;
@@ -338,7 +338,7 @@ impl Opening<'_> {
 }
 
 fn check_reserve_at(spot: &Spot) -> Result<(), VfsError> {
-    let reserve = spot.place.storage.spec.reserve_bytes;
+    let reserve = spot.place.storage.spec.reserve.0;
     if reserve == 0 {
         return Ok(());
     }

@@ -51,6 +51,7 @@ pub(super) fn rates(view: &View, session: &Session, direction: Direction) -> [Op
         account.and_then(of_all),
         service.and_then(of_all),
     ]
+    .map(|rate| rate.map(|rate| rate.0))
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]

@@ -35,7 +35,7 @@ impl Permissions {
     /// Whether something is mounted for the account in `folder` or deeper.
     pub fn has_mounts_in(&self, folder: &VirtualPath) -> bool {
         let mut mounts = self.access.mounts();
-        mounts.any(|mount| mount.at != *folder && mount.at.is_within(folder))
+        mounts.any(|mount| mount.path != *folder && mount.path.is_within(folder))
     }
 
     /// Whether something at `from` may get the name `to`: by the right at both ends, by the limits on files, and by what

@@ -20,7 +20,7 @@ type Job = Box<dyn FnOnce() + Send>;
 /// The pools of all storages, by their roots: one that hangs works again once it is given another. Each with the revision
 /// of the storage for which it was asked last.
 #[derive(Default)]
-pub(super) struct Pools(Mutex<HashMap<Vec<u8>, (u64, Pool)>>);
+pub(super) struct Pools(Mutex<HashMap<String, (u64, Pool)>>);
 
 impl Pools {
     /// The pool of `storage`. Calls to a file server that was given up may never end: where they hold the pool, each change of
@@ -296,6 +296,7 @@ fn work(shared: &Arc<Shared>) {
 mod tests {
     use super::*;
     use crate::catalog::{Durability, testing};
+    use crate::units::ByteSize;
 
     #[tokio::test]
     async fn more_jobs_than_threads_are_all_done() {
@@ -389,11 +390,11 @@ mod tests {
     fn a_storage_whose_calls_never_end_gets_new_threads_once_for_each_change_of_it() {
         let pools = Pools::default();
         let storage = Storage {
-            root: b"/srv".to_vec(),
+            root: "/srv".to_owned(),
             durability: Durability::Strict,
-            keep_interrupted: true,
-            reserve_bytes: 0,
-            ignores_case: false,
+            keep_partial_uploads: true,
+            reserve: ByteSize(0),
+            case_insensitive: false,
         };
         let at = |revision| Object {
             revision,

@@ -254,7 +254,11 @@ fn relative_text(asker: &Asker, target: &[u8], link: &Place) -> Result<Vec<u8>, 
             "the target of the link is a name that the server keeps".to_owned(),
         ));
     }
-    if asker.access()?.mount_of(&path).is_none_or(|mount| mount.at != link.at) {
+    if asker
+        .access()?
+        .mount_of(&path)
+        .is_none_or(|mount| mount.path != link.at)
+    {
         return Err(VfsError::OutOfMount);
     }
     if target.first() != Some(&b'/') {

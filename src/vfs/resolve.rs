@@ -59,7 +59,7 @@ impl Place {
     /// Whether the account still has the mount in which it lies.
     pub(super) fn is_mounted(&self, access: &Access) -> bool {
         access.mount_of(&self.path).is_some_and(|mount| {
-            mount.at == self.at && mount.folder == self.folder && mount.storage == self.storage.name
+            mount.path == self.at && mount.folder == self.folder && mount.storage == self.storage.name
         })
     }
 
@@ -150,10 +150,10 @@ pub(super) fn standing(access: &Access, path: &VirtualPath) -> Standing {
         return Standing::MountPoint;
     }
     for mount in access.mounts() {
-        if mount.at == *path {
+        if mount.path == *path {
             return Standing::MountPoint;
         }
-        if mount.at.is_within(path) {
+        if mount.path.is_within(path) {
             standing = Standing::LeadsToMount;
         }
     }
@@ -268,7 +268,7 @@ impl Asker {
 
     /// Refuses a file of `size` bytes where the limits on uploads do not let it become as large.
     pub(super) fn may_hold(&self, size: u64) -> Result<(), VfsError> {
-        match self.access()?.upload_bytes_max(&self.session.service) {
+        match self.access()?.max_upload_size(&self.session.service) {
             Some(max) if size > max => Err(too_large(max)),
             _ => Ok(()),
         }
@@ -393,7 +393,7 @@ impl Asker {
     fn behind_link(&self, place: &Place, below: &[u8]) -> Result<VirtualPath, VfsError> {
         let path = VirtualPath::resolve(&place.at, below).map_err(|error| VfsError::InvalidName(error.to_string()))?;
         match self.access()?.mount_of(&path) {
-            Some(mount) if mount.at == place.at => Ok(path),
+            Some(mount) if mount.path == place.at => Ok(path),
             _ => Err(VfsError::OutOfMount),
         }
     }
@@ -424,7 +424,7 @@ const MOUNT_FOLDER_MODE: u32 = 0o750;
 
 /// The place of `path` in `mount`.
 pub(super) fn place_in(view: &View, mount: &Mount, path: &VirtualPath) -> Result<Place, VfsError> {
-    let Some(storage) = view.storages.get(&mount.storage) else {
+    let Some(storage) = view.storages.get(mount.storage.name()) else {
         return Err(VfsError::Io(format!(
             "the storage `{}` of this folder does not exist",
             mount.storage
@@ -433,13 +433,13 @@ pub(super) fn place_in(view: &View, mount: &Mount, path: &VirtualPath) -> Result
     if mount.folder.components().any(is_staging) {
         return Err(VfsError::Io(format!(
             "the mount at {} names the staging folder",
-            mount.at
+            mount.path
         )));
     }
     Ok(Place {
         path: path.clone(),
         storage: storage.clone(),
-        at: mount.at.clone(),
+        at: mount.path.clone(),
         folder: mount.folder.clone(),
     })
 }

@@ -22,7 +22,7 @@ pub(super) struct Right {
     /// When the account expires, in Unix milliseconds.
     expires: AtomicI64,
     /// The most bytes of an uploaded file; `u64::MAX`: no limit.
-    upload_bytes_max: AtomicU64,
+    max_upload_size: AtomicU64,
     /// A rate is set for this direction.
     paced: AtomicBool,
     /// Calls that wait for their turn. As long as there are any, later ones go behind them, so that the order stays.
@@ -38,7 +38,7 @@ impl Right {
             judged: AtomicU64::new(0),
             noting: Mutex::new(()),
             expires: AtomicI64::new(i64::MAX),
-            upload_bytes_max: AtomicU64::new(u64::MAX),
+            max_upload_size: AtomicU64::new(u64::MAX),
             paced: AtomicBool::new(false),
             waiting: AtomicUsize::new(0),
             line: tokio::sync::Mutex::new(()),
@@ -46,8 +46,8 @@ impl Right {
     }
 
     /// The most bytes that the file may have as an upload, by the view on which the right was judged last.
-    pub(super) fn upload_bytes_max(&self) -> Option<u64> {
-        let max = self.upload_bytes_max.load(Ordering::Relaxed);
+    pub(super) fn max_upload_size(&self) -> Option<u64> {
+        let max = self.max_upload_size.load(Ordering::Relaxed);
         (max != u64::MAX).then_some(max)
     }
 
@@ -106,7 +106,7 @@ impl Core {
             asker.may_carry(access, path)?;
         }
         let service = &asker.session.service;
-        let max = access.upload_bytes_max(service).unwrap_or(u64::MAX);
+        let max = access.max_upload_size(service).unwrap_or(u64::MAX);
         let direction = match right.operation {
             Operation::Read => Direction::Down,
             _ => Direction::Up,
@@ -117,7 +117,7 @@ impl Core {
         let expires = access.expires_at().map_or(i64::MAX, |at| at.0);
         let judged = access.view().revision.wrapping_add(1);
         let _noting = right.noting.lock().unwrap_or_else(PoisonError::into_inner);
-        right.upload_bytes_max.store(max, Ordering::Relaxed);
+        right.max_upload_size.store(max, Ordering::Relaxed);
         right.paced.store(paced, Ordering::Relaxed);
         right.expires.store(expires, Ordering::Relaxed);
         right.judged.store(judged, Ordering::Release);

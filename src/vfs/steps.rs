@@ -295,7 +295,7 @@ fn make(asker: &Asker, place: Place, new: &NewUpload, id: u128) -> Result<(), Vf
     asker.may_at(wanted, &spot)?;
     let length = new.length.unwrap_or(0);
     asker.may_hold(length)?;
-    let reserve = spot.place.storage.spec.reserve_bytes;
+    let reserve = spot.place.storage.spec.reserve.0;
     check_reserve(&spot.root.folder(b"")?, reserve.saturating_add(length))?;
     let folder = own_staging_folder(asker, &spot)?;
     let identity = |fd: &OwnedFd| state_of(fd).map_err(|errno| told("looking at the folder", errno));
@@ -366,8 +366,8 @@ fn shelves(asker: &Asker) -> Result<Vec<Place>, VfsError> {
     let access = asker.access()?;
     let mut places: Vec<Place> = Vec::new();
     for mount in access.mounts() {
-        if places.iter().all(|place| place.storage.name != mount.storage) {
-            places.extend(place_in(access.view(), mount, &mount.at));
+        if places.iter().all(|place| mount.storage != place.storage.name) {
+            places.extend(place_in(access.view(), mount, &mount.path));
         }
     }
     Ok(places)

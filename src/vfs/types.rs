@@ -173,11 +173,11 @@ impl std::fmt::Display for VfsError {
         match self {
             Self::NotFound => f.write_str("no such file or folder"),
             Self::Exists => f.write_str("a file or folder of this name exists"),
-            Self::Denied(operation) => write!(f, "the account may not `{}` here", operation.word()),
+            Self::Denied(operation) => write!(f, "the account may not `{}` here", operation.as_str()),
             Self::BeyondToken(operation) => write!(
                 f,
                 "the token was not made to `{}` here; use one with a wider scope",
-                operation.word()
+                operation.as_str()
             ),
             Self::IsFolder => f.write_str("it is a folder"),
             Self::NotFolder => f.write_str("it is no folder"),

@@ -32,12 +32,12 @@ fn write_changes(cluster: &Cluster, writer: usize, stop: &AtomicBool, acked: &Mu
         let name = format!("w{writer}-{}", number % 40);
         let value = number + 1;
         let id = format!("{:016x}{number:016x}", writer + 1);
-        let spec = json!({"sessions_max": value});
+        let spec = json!({"max_sessions": value});
         let sent = Instant::now();
         let until = sent + Duration::from_secs(20);
         for at in (writer..).map(|turn| turn % cluster.nodes.len()) {
             let api = cluster.api(at).with_limit(Duration::from_secs(3));
-            let path = format!("/api/v1/account/{name}");
+            let path = format!("/api/v1/accounts/{name}");
             if let Ok(answer) = api.try_put(&path, &[("x-request-id", &id)], &spec) {
                 if answer.status == 200 {
                     let answered = Instant::now();
@@ -103,9 +103,9 @@ fn all_there(cluster: &Cluster, at: usize, acked: &[Acked]) {
         last.insert(change.name.as_str(), change.value);
     }
     for (name, value) in last {
-        let path = format!("/api/v1/account/{name}?consistency=local");
+        let path = format!("/api/v1/accounts/{name}?consistency=local");
         let found = cluster.api(at).get(&path).json();
-        let found = found["spec"]["sessions_max"].as_u64();
+        let found = found["spec"]["max_sessions"].as_u64();
         assert!(
             found >= Some(value),
             "{name} on node {at}: {found:?}, but {value} was acknowledged"

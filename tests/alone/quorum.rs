@@ -36,7 +36,7 @@ fn refuses_changes_at_once(cluster: &Cluster, last: usize) {
     let api = cluster.api(last);
     for _ in 0..5 {
         let begun = Instant::now();
-        let problem = api.put("/api/v1/account/late", &json!({})).problem(&[503]).json();
+        let problem = api.put("/api/v1/accounts/late", &json!({})).problem(&[503]).json();
         let took = begun.elapsed();
         assert!(took < limits::REFUSED, "a refusal took {took:?}: {problem}");
         assert!(problem["detail"].as_str().unwrap_or_default().len() > 20, "{problem}");
@@ -45,7 +45,7 @@ fn refuses_changes_at_once(cluster: &Cluster, last: usize) {
 
 fn takes_changes_again(cluster: &Cluster, at: usize) {
     eventually("changes are taken again", limits::START, || {
-        let answer = cluster.api(at).try_put("/api/v1/account/late", &[], &json!({}))?;
+        let answer = cluster.api(at).try_put("/api/v1/accounts/late", &[], &json!({}))?;
         if answer.status == 200 {
             Ok(())
         } else {
@@ -73,7 +73,7 @@ fn the_last_of_three_nodes_serves_stays_ready_and_refuses_changes_at_once() {
     assert_eq!(api.get("/health/ready").status, 200);
     assert_eq!(api.get("/health/live").status, 200);
     assert_eq!(api.get("/api/v1/status").ok().json()["quorum"], false);
-    api.get("/api/v1/session").ok();
+    api.get("/api/v1/sessions").ok();
     let refused = api.get(&account.path()).problem(&[503]);
     assert!(refused.text().contains("consistency=local"), "{}", refused.text());
     api.get(&format!("{}?consistency=local", account.path())).ok();
@@ -114,7 +114,7 @@ fn a_leader_alone_and_a_follower_of_silent_nodes_refuse_changes_at_once() {
     to_others(&cluster, follower, Node::freeze);
     // Who has just heard its leader waits for the answer until the connection is given up; what was sent is unknown then.
     let api = cluster.api(follower);
-    api.put("/api/v1/account/late", &json!({})).problem(&[503, 504]);
+    api.put("/api/v1/accounts/late", &json!({})).problem(&[503, 504]);
     refuses_changes_at_once(&cluster, follower);
     to_others(&cluster, follower, Node::thaw);
     takes_changes_again(&cluster, follower);
@@ -167,9 +167,9 @@ fn last_in_snapshots(node: &Node) -> u64 {
 }
 
 fn change_as_root(node: &Node, writer: usize, number: usize) {
-    let body = json!({"spec": {"sessions_max": 1 + number}}).to_string();
+    let body = json!({"spec": {"max_sessions": 1 + number}}).to_string();
     let request = format!(
-        "PUT /api/v1/account/filler-{writer} HTTP/1.1\r\nhost: node\r\nconnection: close\r\n\
+        "PUT /api/v1/accounts/filler-{writer} HTTP/1.1\r\nhost: node\r\nconnection: close\r\n\
          content-type: application/json\r\ncontent-length: {}\r\n\r\n{body}",
         body.len()
     );

@@ -52,7 +52,7 @@ fn five_hundred_slow_clients_of_http_take_bounded_memory_and_hold_up_nobody_else
     let _alone = alone();
     let account = Account::create(cluster);
     // Each has a moment before it has signed in.
-    let fields = json!({"unauthenticated_max": 600, "http": {"header_seconds": 15}});
+    let fields = json!({"max_unauthenticated": 600, "http": {"header_timeout": "15s"}});
     let service = Service::create_as(cluster, "http", &fields);
     let server = cluster.nodes[1].at(service.port);
     let large = noise(91, 8 << 20);

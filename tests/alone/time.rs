@@ -61,7 +61,7 @@ fn enforcing_a_change_takes_little_time() {
     let mut times: Vec<_> = (0..60_u32)
         .map(|round| {
             let begun = Instant::now();
-            account.change(shared, round as usize % 3, json!({"sessions_max": round + 1}));
+            account.change(shared, round as usize % 3, json!({"max_sessions": round + 1}));
             begun.elapsed()
         })
         .collect();

@@ -21,9 +21,9 @@ local n = 0
 local base = %d * 1000000
 request = function()
   n = n + 1
-  return wrk.format("PUT", "/api/v1/account/b" .. (base + n %% 500),
+  return wrk.format("PUT", "/api/v1/accounts/b" .. (base + n %% 500),
     {["authorization"] = "Bearer %s", ["content-type"] = "application/json"},
-    '{"spec":{"sessions_max":' .. (1 + n %% 900) .. '}}')
+    '{"spec":{"max_sessions":' .. (1 + n %% 900) .. '}}')
 end
 response = function(status)
   if status ~= 200 then bad = (bad or 0) + 1; if bad < 3 then print("status", status) end end
@@ -54,12 +54,12 @@ class Argosy:
         self.running.append(self.serve(0))
         self.answers(0)
         for number in (1, 2):
-            join = run(ARGOSY, "token", "create", "--data", self.data(0)).stdout.split()[-1]
+            join = run(ARGOSY, "join-token", "create", "--data", self.data(0)).stdout.split()[-1]
             run(ARGOSY, "join", *self.flags(number), "--token-stdin", input=join)
             self.running.append(self.serve(number))
             self.answers(number)
         until("three voters", lambda: sum(
-            member["voter"] for member in self.ask("GET", "/api/v1/node")["nodes"]) == 3)
+            member["voter"] for member in self.ask("GET", "/api/v1/nodes")["nodes"]) == 3)
         for number in (1, 2):
             until("node %d opens its admin port" % number, lambda: self.is_ready(number))
 

@@ -90,8 +90,8 @@ class Argosy(Server):
         until("the node answers", lambda: run(ARGOSY, "status", "--data", data))
         objects = [{"kind": "certificate", "name": "bench", "spec": {
             "chain": certificate[0].read_text(), "private": certificate[1].read_text()}}]
-        limits = {"sessions_max": connections, "unauthenticated_max": connections,
-                  "unauthenticated_per_address_max": connections, "connections_per_address_max": connections}
+        limits = {"max_sessions": connections, "max_unauthenticated": connections,
+                  "max_unauthenticated_per_address": connections, "max_connections_per_address": connections}
         kinds = [("ftps", FTPS_PORT, "40000-40999"), ("ftp", FTP_PORT, "41000-41999"),
                  ("ftps-implicit", IMPLICIT_PORT, "42000-42999")]
         for kind, port, ports in kinds:
@@ -101,7 +101,7 @@ class Argosy(Server):
             objects.append({"kind": "service", "name": "bench-" + kind, "spec": spec})
         for durability in ("strict", "relaxed"):
             objects.append({"kind": "storage", "name": durability, "spec": {
-                "root": str(self.root), "durability": durability, "reserve_bytes": 0}})
+                "root": str(self.root), "durability": durability, "reserve": 0}})
             objects.append({"kind": "account", "name": self.credentials(durability)[0], "spec": {
                 "password": PASSWORD, "home": {"storage": durability, "folder": "/files"}}})
         (self.root / "files").mkdir()

@@ -112,7 +112,7 @@ def accounts(key, roots):
         for durability in ("strict", "relaxed"):
             name = "%s-%s" % (place, durability)
             objects.append({"kind": "storage", "name": name, "spec": {
-                "root": str(root), "durability": durability, "reserve_bytes": 0}})
+                "root": str(root), "durability": durability, "reserve": 0}})
             objects.append({"kind": "account", "name": name, "spec": {
                 "keys": [{"key": public}], "home": {"storage": name, "folder": "/ours"}}})
     return objects
@@ -123,7 +123,7 @@ class Ours:
 
     name = "argosy"
 
-    def __init__(self, folder, key, roots, unauthenticated_max=None):
+    def __init__(self, folder, key, roots, max_unauthenticated=None):
         data = folder / "node"
         run(ARGOSY, "init", "--data", data, "--name", "bench", "--peer", "%s:%d" % (OURS, PEER_PORT),
             "--service-address", OURS, "--admin", "%s:%d" % (OURS, ADMIN_PORT), "--sftp-port", OUR_PORT)
@@ -131,11 +131,11 @@ class Ours:
         self.process = subprocess.Popen([ARGOSY, "serve", "--data", data], stdout=log, stderr=log)
         until("the node answers", lambda: run(ARGOSY, "status", "--data", data))
         objects = accounts(key, roots)
-        if unauthenticated_max:
+        if max_unauthenticated:
             found = json.loads(run(ARGOSY, "get", "service", "sftp", "--output", "json", "--data", data).stdout)
             spec = found["spec"]
-            spec["sessions_max"] = spec["connections_per_address_max"] = 10_000
-            spec["unauthenticated_max"] = spec["unauthenticated_per_address_max"] = unauthenticated_max
+            spec["max_sessions"] = spec["max_connections_per_address"] = 10_000
+            spec["max_unauthenticated"] = spec["max_unauthenticated_per_address"] = max_unauthenticated
             objects.append({"kind": "service", "name": "sftp", "spec": spec})
         run(ARGOSY, "apply", "-f", "-", "--wait", "--data", data, input=json.dumps({"objects": objects}))
 
@@ -161,7 +161,7 @@ class Theirs:
 
     name = "OpenSSH"
 
-    def __init__(self, folder, key, roots, unauthenticated_max=10):
+    def __init__(self, folder, key, roots, max_unauthenticated=10):
         self.roots = roots
         os.makedirs("/run/sshd", exist_ok=True)
         run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", folder / "host-key")
@@ -170,7 +170,7 @@ class Theirs:
         config.write_text("\n".join([
             "Port %d" % THEIR_PORT, "ListenAddress %s" % THEIRS, "HostKey %s" % (folder / "host-key"),
             "AuthorizedKeysFile %s" % (folder / "authorized"), "PermitRootLogin yes", "StrictModes no", "UsePAM no",
-            "MaxStartups %d" % unauthenticated_max, "PidFile none", "Subsystem sftp internal-sftp", ""]))
+            "MaxStartups %d" % max_unauthenticated, "PidFile none", "Subsystem sftp internal-sftp", ""]))
         self.process = subprocess.Popen(["/usr/sbin/sshd", "-D", "-f", config, "-E", folder / "sshd.log"])
         time.sleep(0.5)
 

@@ -70,7 +70,7 @@ fn uploads_by_button_are_paused_gone_on_with_and_tried_again() {
         "a folder that was picked",
     );
 
-    let limit = |bytes: u64| json!({"http": {"body_bytes_max": bytes}});
+    let limit = |bytes: u64| json!({"http": {"max_body_size": bytes}});
     scene.service.change(&limit(1_000));
     let paths = written(
         local.path(),

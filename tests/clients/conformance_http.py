@@ -66,7 +66,7 @@ class FileApi:
         return DONE
 
     def make_folder(self, path):
-        self.ask("POST", path, "make-folder")
+        self.ask("POST", path, "mkdir")
         return DONE
 
     make_new_folder = make_folder

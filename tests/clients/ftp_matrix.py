@@ -27,8 +27,8 @@ DO = {
     "append": send("APPE"),
     "rename": lambda path: client.rename(path, path + "-moved"),
     "delete": client.delete,
-    "make-folder": client.mkd,
-    "remove-folder": client.rmd,
+    "mkdir": client.mkd,
+    "rmdir": client.rmd,
     "set-attributes": lambda path: client.sendcmd("SITE CHMOD 600 " + path),
 }
 for line in sys.stdin:

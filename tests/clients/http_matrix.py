@@ -36,14 +36,14 @@ def change(path):
 API = {
     "list": lambda path: ask("GET", path + "/"),
     "rename": lambda path: ask("POST", path, "?move-to=" + escaped(path + "-moved")),
-    "make-folder": lambda path: ask("POST", path, "?make-folder"),
-    "remove-folder": lambda path: ask("DELETE", path + "/"),
+    "mkdir": lambda path: ask("POST", path, "?mkdir"),
+    "rmdir": lambda path: ask("DELETE", path + "/"),
 }
 DAV = {
     "list": lambda path: ask("PROPFIND", path + "/", Depth="1"),
     "rename": lambda path: ask("MOVE", path, Destination=at(path + "-moved")),
-    "make-folder": lambda path: ask("MKCOL", path + "/"),
-    "remove-folder": lambda path: ask("DELETE", path + "/"),
+    "mkdir": lambda path: ask("MKCOL", path + "/"),
+    "rmdir": lambda path: ask("DELETE", path + "/"),
 }
 DO = {
     "read": lambda path: ask("GET", path),

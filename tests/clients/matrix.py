@@ -51,7 +51,7 @@ SCP = {
     "list": old_scp("-r -f", b"\0\0\0"),
     "write": old_scp("-t", b"C0644 7 name\ncontent\0"),
     "overwrite": old_scp("-t", b"C0644 7 name\ncontent\0"),
-    "make-folder": old_scp("-r -t", b"D0755 0 name\nE\n"),
+    "mkdir": old_scp("-r -t", b"D0755 0 name\nE\n"),
 }
 SFTP = {
     "read": read,
@@ -61,8 +61,8 @@ SFTP = {
     "append": put("ab"),
     "rename": lambda path: client.rename(path, path + "-moved"),
     "delete": client.remove,
-    "make-folder": client.mkdir,
-    "remove-folder": client.rmdir,
+    "mkdir": client.mkdir,
+    "rmdir": client.rmdir,
     "set-attributes": lambda path: client.chmod(path, 0o600),
     "links": lambda path: client.symlink("target", path),
 }

@@ -81,7 +81,7 @@ impl Account {
 
     /// Where the API has it.
     pub fn path(&self) -> String {
-        format!("/api/v1/account/{}", self.name)
+        format!("/api/v1/accounts/{}", self.name)
     }
 
     /// Tells node `at` what the account is to be, and waits until every node enforces it.
@@ -139,7 +139,7 @@ impl Account {
 
     /// Sessions of this account that node `at` knows of, on all nodes.
     pub fn sessions(&self, cluster: &Cluster, at: usize) -> Vec<Value> {
-        let list = cluster.api(at).get("/api/v1/session").ok().json();
+        let list = cluster.api(at).get("/api/v1/sessions").ok().json();
         let mut accounts = Vec::new();
         sessions_in(&list, &mut accounts);
         accounts

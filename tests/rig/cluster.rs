@@ -194,7 +194,7 @@ impl Cluster {
 
     /// Makes a join token at node `at` (counted from 0).
     pub fn join_token(&self, at: usize) -> String {
-        let done = self.cli(at, &["token", "create"], b"").ok();
+        let done = self.cli(at, &["join-token", "create"], b"").ok();
         last_word(&done.out)
     }
 
@@ -288,9 +288,9 @@ impl Cluster {
     pub fn storage(&self, name: &str, durability: &str) {
         let root = self.path(name);
         std::fs::create_dir_all(&root).unwrap();
-        let spec = json!({"root": root, "durability": durability, "reserve_bytes": 0});
+        let spec = json!({"root": root, "durability": durability, "reserve": 0});
         self.api(0)
-            .put(&format!("/api/v1/storage/{name}?wait=enforced"), &spec)
+            .put(&format!("/api/v1/storages/{name}?wait=enforced"), &spec)
             .enforced();
     }
 

@@ -41,6 +41,15 @@ pub fn eventually<T>(what: &str, limit: Duration, mut probe: impl FnMut() -> Res
     }
 }
 
+/// Returns the admin API path of the collection that contains objects of `kind`.
+pub fn collection(kind: &str) -> String {
+    match kind {
+        "authority" => "/api/v1/authorities".to_owned(),
+        "settings" => "/api/v1/settings".to_owned(),
+        _ => format!("/api/v1/{kind}s"),
+    }
+}
+
 /// The repository's root.
 pub fn repository() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))

@@ -28,7 +28,7 @@ impl<'a> Service<'a> {
     #[track_caller]
     pub fn create(cluster: &'a Cluster, fields: &Value) -> Self {
         let port = NEXT_PORT.fetch_add(1, Ordering::Relaxed);
-        let mut spec = cluster.api(0).get("/api/v1/service/sftp").ok().json()["spec"].clone();
+        let mut spec = cluster.api(0).get("/api/v1/services/sftp").ok().json()["spec"].clone();
         spec["port"] = json!(port);
         let mut service = Self {
             cluster,
@@ -59,7 +59,7 @@ impl<'a> Service<'a> {
     pub fn create_with_tls(cluster: &'a Cluster, kind: &str, fields: &Value) -> Self {
         let mut fields = fields.clone();
         if !matches!(kind, "sftp" | "ftp" | "http") {
-            let path = format!("/api/v1/certificate/{CERTIFICATE}");
+            let path = format!("/api/v1/certificates/{CERTIFICATE}");
             if cluster.api(0).get(&path).status != 200 {
                 let spec = json!({"self_signed": {"names": ["ftp.example.org"], "days": 30}});
                 let path = format!("{path}?wait=enforced&timeout=10s");
@@ -71,7 +71,7 @@ impl<'a> Service<'a> {
     }
 
     fn path(&self) -> String {
-        format!("/api/v1/service/{}?wait=enforced&timeout=10s", self.name)
+        format!("/api/v1/services/{}?wait=enforced&timeout=10s", self.name)
     }
 
     /// Changes fields; enforced on every node when this returns.
@@ -119,9 +119,9 @@ fn merge(spec: &mut Value, fields: &Value) {
 /// Makes a host key in the cluster and gives its line.
 #[track_caller]
 pub fn host_key(cluster: &Cluster, name: &str, algorithm: &str) -> String {
-    let path = format!("/api/v1/host-key/{name}?wait=enforced&timeout=10s");
+    let path = format!("/api/v1/host-keys/{name}?wait=enforced&timeout=10s");
     cluster.api(0).put(&path, &json!({"algorithm": algorithm})).enforced();
-    let shown = cluster.api(0).get(&format!("/api/v1/host-key/{name}")).ok().json();
+    let shown = cluster.api(0).get(&format!("/api/v1/host-keys/{name}")).ok().json();
     shown["spec"]["public"].as_str().unwrap().to_owned()
 }
 

@@ -13,7 +13,7 @@ use super::cluster::Cluster;
 use super::limits::{CHANGE_MAX, REMOVAL_TRIES_MAX};
 use super::net::run;
 
-const SERVICE: &str = "/api/v1/service/sftp";
+const SERVICE: &str = "/api/v1/services/sftp";
 
 /// Removes node `at` for good, by a command at node `through`.
 ///
@@ -61,7 +61,7 @@ impl HostKeys {
     /// A change that was not made, or `ssh-keygen` failed.
     pub fn show_new(cluster: &Cluster, at: usize, dice: &mut Dice) -> Result<Self, String> {
         let new = format!("key-{:08x}", dice.roll() >> 32);
-        let path = format!("/api/v1/host-key/{new}");
+        let path = format!("/api/v1/host-keys/{new}");
         let algorithm = *dice.pick(&["ed25519", "ecdsa-nistp256"]).unwrap_or(&"ed25519");
         cluster.change(at, "PUT", &path, Some(&json!({"spec": {"algorithm": algorithm}})))?;
         let made = cluster.api(at)?.get(&path, CHANGE_MAX)?;
@@ -86,7 +86,7 @@ impl HostKeys {
         let service = cluster.api(self.at)?.get(SERVICE, CHANGE_MAX)?;
         self.show(cluster, service["spec"].clone(), vec![json!(self.new)])?;
         for old in self.old.iter().filter_map(Value::as_str) {
-            cluster.change(self.at, "DELETE", &format!("/api/v1/host-key/{old}"), None)?;
+            cluster.change(self.at, "DELETE", &format!("/api/v1/host-keys/{old}"), None)?;
         }
         Ok(())
     }

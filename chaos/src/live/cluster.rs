@@ -184,24 +184,24 @@ impl Cluster {
         for at in 0..plan.nodes {
             cluster.add_node(at, plan.disks)?;
         }
-        cluster.put("/api/v1/storage/files", &json!({"root": root, "reserve_bytes": 0}))?;
+        cluster.put("/api/v1/storages/files", &json!({"root": root, "reserve": 0}))?;
         make_key(&cluster.key_file())?;
         cluster.account(ACCOUNT)?;
         cluster.new_certificate(0)?;
         cluster.put(
-            "/api/v1/service/ftp",
+            "/api/v1/services/ftp",
             &json!({"kind": "ftp", "port": FTP_PORT, "ftp": {"passive_ports": "50000-50005"}}),
         )?;
         let tls = json!({"certificates": [CERTIFICATE]});
         let ftp = json!({"passive_ports": "50010-50015"});
         let ftps = json!({"kind": "ftps", "port": FTPS_PORT, "tls": tls, "ftp": ftp});
-        cluster.put("/api/v1/service/ftps", &ftps)?;
+        cluster.put("/api/v1/services/ftps", &ftps)?;
         let ftp = json!({"passive_ports": "50020-50025"});
         let implicit = json!({"kind": "ftps-implicit", "port": FTPS_IMPLICIT_PORT, "tls": tls, "ftp": ftp});
-        cluster.put("/api/v1/service/ftps-implicit", &implicit)?;
-        cluster.put("/api/v1/service/http", &json!({"kind": "http", "port": HTTP_PORT}))?;
+        cluster.put("/api/v1/services/ftps-implicit", &implicit)?;
+        cluster.put("/api/v1/services/http", &json!({"kind": "http", "port": HTTP_PORT}))?;
         let https = json!({"kind": "https", "port": HTTPS_PORT, "tls": tls});
-        cluster.put("/api/v1/service/https?wait=enforced", &https)?;
+        cluster.put("/api/v1/services/https?wait=enforced", &https)?;
         Ok(cluster)
     }
 
@@ -241,7 +241,7 @@ impl Cluster {
     /// The step that failed.
     pub fn join(&self, at: usize, through: usize) -> Result<(), String> {
         let data = self.nodes[through].data.display().to_string();
-        let said = self.plain(through, &["token", "create", "--data", &data], "")?;
+        let said = self.plain(through, &["join-token", "create", "--data", &data], "")?;
         let token = last_word(&said).ok_or("no join token was printed")?;
         self.command(at, "join", &["--token-stdin"], &format!("{token}\n"))?;
         self.serve(at)
@@ -433,7 +433,7 @@ impl Cluster {
     /// It was not made.
     pub fn new_certificate(&self, at: usize) -> Result<(), String> {
         let spec = json!({"self_signed": {"names": ["files.example.org"], "days": 30}});
-        let path = format!("/api/v1/certificate/{CERTIFICATE}?wait=enforced");
+        let path = format!("/api/v1/certificates/{CERTIFICATE}?wait=enforced");
         self.change(at, "PUT", &path, Some(&json!({ "spec": spec }))).map(drop)
     }
 
@@ -450,7 +450,7 @@ impl Cluster {
             "keys": [{"key": public.trim()}],
             "home": {"storage": "files", "folder": format!("/{name}")},
         });
-        self.put(&format!("/api/v1/account/{name}?wait=enforced"), &spec)
+        self.put(&format!("/api/v1/accounts/{name}?wait=enforced"), &spec)
             .map(drop)
     }
 

@@ -47,7 +47,7 @@ impl Request {
             Some(revision) => headers.push(("if-match", format!("\"{revision}\""))),
         }
         Self {
-            path: format!("/api/v1/group/{key}"),
+            path: format!("/api/v1/groups/{key}"),
             headers,
             body: json!({"spec": {"description": number.to_string()}}),
         }
@@ -199,7 +199,7 @@ impl Desk {
     }
 
     fn read(&self, node: usize, key: &str) -> Outcome {
-        let path = format!("/api/v1/group/{key}");
+        let path = format!("/api/v1/groups/{key}");
         let answer = match self.apis[node].ask("GET", &path, &[], None, ANSWER_MAX) {
             Ok(answer) => answer,
             Err(error) => return Outcome::Failed(error.to_string()),

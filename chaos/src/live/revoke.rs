@@ -119,7 +119,7 @@ impl Leaver {
         through: usize,
         reached: impl Fn(usize) -> bool,
     ) -> Result<Vec<Session>, String> {
-        let path = format!("/api/v1/account/{}", self.name);
+        let path = format!("/api/v1/accounts/{}", self.name);
         // It keeps its keys and its home: nothing else may be what closes its sessions.
         let disabled = json!({"spec": {"enabled": false}});
         cluster.change(through, "PATCH", &path, Some(&disabled))?;

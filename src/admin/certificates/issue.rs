@@ -16,19 +16,25 @@ use crate::x509::Certificate;
 pub const ALGORITHMS: [&str; 5] = ["ecdsa-p256", "ecdsa-p384", "ed25519", "rsa-3072", "rsa-4096"];
 
 /// Whom a certificate is for.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Deserialize, schemars::JsonSchema)]
 pub struct Wanted {
     /// The names by which clients reach the service: DNS names (a `*` may stand for the first label) and IP addresses.
+    #[schemars(length(min = 1, max = super::limits::NAMES_MAX))]
     pub names: Vec<String>,
     /// `CN`; `None`: the first of `names` that is short enough for one.
+    #[schemars(length(min = 1, max = 64))]
     pub common_name: Option<String>,
     /// `O`.
+    #[schemars(length(min = 1, max = 64))]
     pub organization: Option<String>,
     /// `OU`.
+    #[schemars(length(min = 1, max = 64))]
     pub organizational_unit: Option<String>,
     /// `L`.
+    #[schemars(length(min = 1, max = 128))]
     pub locality: Option<String>,
     /// `ST`.
+    #[schemars(length(min = 1, max = 128))]
     pub state: Option<String>,
     /// `C`, two letters.
     pub country: Option<String>,

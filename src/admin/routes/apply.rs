@@ -18,13 +18,12 @@ use serde_json::Value;
 use super::Route;
 use super::object::{Wanted, build, read_only, take};
 use crate::admin::change::{self, Change};
+use crate::admin::dto::fields::Fields;
+use crate::admin::dto::schema;
 use crate::admin::openapi::{self, Doc, named};
 use crate::admin::plan;
 use crate::admin::problem::{Problem, ProblemKind};
 use crate::admin::query::{Options, PlanQuery, Write};
-use crate::admin::shapes::fields::Fields;
-use crate::admin::shapes::schema;
-use crate::catalog::command::role_needed;
 use crate::catalog::limits::STEPS_MAX;
 use crate::catalog::{Expected, Kind, ObjectKey, Transaction, View};
 use crate::ids::Name;
@@ -42,7 +41,7 @@ pub fn routes() -> Vec<Route> {
     let lists = [("objects", put), ("deletes", object()), ("expected", expected)];
     let lists = lists.map(|(name, items)| (name.to_owned(), schema::nullable(openapi::list(items))));
     let mut body = schema::object(lists.into_iter().collect());
-    for told in ["revision", "left_out", "next"] {
+    for told in ["revision", "omitted", "next"] {
         body["properties"][told] = serde_json::json!({ "description": "As an export says it; not looked at" });
     }
     let doc = Doc::new(
@@ -60,7 +59,7 @@ async fn apply(Options(options): Options<PlanQuery>, write: Write) -> Result<Res
     let asked = Asked::parse(posted.body)?;
     let keys = asked.objects.iter().map(|object| &object.0).chain(&asked.deletes);
     for key in keys {
-        caller.need(role_needed(key.kind))?;
+        caller.need(key.kind.info().write_role)?;
     }
     // They may come from an old export.
     let built = build(&api, &caller, asked.objects, true).await?;
@@ -140,7 +139,7 @@ impl Asked {
             expected: fields.list("expected", STEPS_MAX, expected)?,
         };
         // What an export says besides its objects.
-        for told in ["revision", "left_out", "next"] {
+        for told in ["revision", "omitted", "next"] {
             fields.read_only(told);
         }
         fields.done()?;
@@ -172,23 +171,15 @@ impl Asked {
 
 /// The fields `kind` and `name`.
 pub fn key(fields: &mut Fields) -> Result<ObjectKey, Problem> {
-    let word: String = fields.need("kind")?;
-    let kind = Kind::from_word(&word).ok_or_else(|| {
-        let known: Vec<_> = Kind::ALL.into_iter().map(Kind::word).collect();
-        Problem::invalid(
-            &fields.at("kind"),
-            format!("is no kind; known are {}", known.join(", ")),
-        )
-    })?;
     Ok(ObjectKey {
-        kind,
-        name: fields.name("name")?,
+        kind: fields.need("kind")?,
+        name: fields.need("name")?,
     })
 }
 
 /// An object by its kind's word and its name.
 pub fn parse_key(kind: &str, name: &str) -> Option<ObjectKey> {
-    let kind = Kind::from_word(kind)?;
+    let kind = Kind::parse(kind)?;
     let name = Name::parse(name).ok()?;
     Some(ObjectKey { kind, name })
 }

@@ -13,12 +13,12 @@ use serde_json::{Value, json};
 
 use super::Route;
 use crate::admin::difference::Difference;
+use crate::admin::dto::{self, schema};
 use crate::admin::history::{self, Placed};
 use crate::admin::openapi::{Doc, fields, list, named, of_type};
 use crate::admin::problem::{Problem, ProblemKind};
 use crate::admin::query::{Options, PathPart};
 use crate::admin::select::{self, Glob};
-use crate::admin::shapes::{self, schema};
 use crate::admin::{AdminApi, change, limits};
 use crate::catalog::history::Record;
 use crate::catalog::{Kind, ObjectKey, Spec};
@@ -139,7 +139,7 @@ fn entry(record: &Record) -> Value {
         "at": record.at.to_rfc3339(),
         "actor": record.actor,
         "from": record.from,
-        "kind": record.key.kind.word(),
+        "kind": record.key.kind.as_str(),
         "name": record.key.name,
         "action": action,
     })
@@ -199,8 +199,8 @@ fn object(record: &Record) -> Value {
     );
     let mut shown = difference.to_json();
     shown["action"] = entry(record)["action"].take();
-    shown["before"] = record.before.as_ref().map(shapes::show_object).into();
-    shown["after"] = record.after.as_ref().map(shapes::show_object).into();
+    shown["before"] = record.before.as_ref().map(dto::to_json).into();
+    shown["after"] = record.after.as_ref().map(dto::to_json).into();
     shown
 }
 

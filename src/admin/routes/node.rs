@@ -1,4 +1,4 @@
-//! `GET /api/v1/node`, `DELETE /api/v1/node/ID`, `POST /api/v1/node/ID/lead`, `POST /api/v1/join-token`: the members.
+//! `GET /api/v1/nodes`, `DELETE /api/v1/nodes/ID`, `POST /api/v1/nodes/ID/lead`, `POST /api/v1/join-tokens`: the members.
 //!
 //! What these do is left to the cluster crate; sealing anew what the catalog holds, after a removal, is done here.
 
@@ -20,16 +20,16 @@ use super::Route;
 use super::status::{member, name_of};
 use crate::admin::caller::Caller;
 use crate::admin::change::Asked;
+use crate::admin::dto::fields::Fields;
+use crate::admin::dto::schema;
 use crate::admin::openapi::{Doc, fields, list, of_type};
 use crate::admin::problem::{Problem, ProblemKind};
 use crate::admin::query::{self, Options, PathPart};
 use crate::admin::select::{self, Glob};
-use crate::admin::shapes::fields::Fields;
-use crate::admin::shapes::host_key::seal_context;
-use crate::admin::shapes::schema;
-use crate::admin::{AdminApi, border, change, limits};
-use crate::catalog::{Expected, HostKey, Kind, Object, ObjectKey, Role, Spec, Transaction};
+use crate::admin::{AdminApi, border, change, limits, reseal};
+use crate::catalog::{AdminRole, Object, Spec};
 use crate::events::Event;
+use crate::units::TimeSpan;
 
 /// Its routes.
 pub fn routes() -> Vec<Route> {
@@ -50,15 +50,15 @@ pub fn routes() -> Vec<Route> {
     ]);
     let removed = Doc::new("Remove a node for good", removed);
     let lead = Doc::new("Make a node the leader", fields(&[("leader", text())]));
-    let seconds = json!({ "type": ["integer", "null"], "minimum": 1, "maximum": limits::JOIN_TOKEN_SECONDS_MAX });
-    let seconds = schema::object(Map::from_iter([("valid_seconds".to_owned(), seconds)]));
-    let token = fields(&[("token", text()), ("valid_seconds", of_type("integer"))]);
-    let token = Doc::new("Issue a token with which one node can join", token).optional_body(seconds);
+    let ttl = json!({ "type": ["string", "null"], "description": "A duration from 1s to 7d. The default is 1h." });
+    let ttl = schema::object(Map::from_iter([("ttl".to_owned(), ttl)]));
+    let token = fields(&[("token", text()), ("ttl", text())]);
+    let token = Doc::new("Issue a token with which one node can join", token).optional_body(ttl);
     vec![
-        Route::new("GET", "/api/v1/node", get(self::list_nodes), nodes),
-        Route::new("DELETE", "/api/v1/node/{id}", delete(self::remove), removed),
-        Route::new("POST", "/api/v1/node/{id}/lead", post(self::lead), lead),
-        Route::new("POST", "/api/v1/join-token", post(self::join_token), token),
+        Route::new("GET", "/api/v1/nodes", get(self::list_nodes), nodes),
+        Route::new("DELETE", "/api/v1/nodes/{id}", delete(self::remove), removed),
+        Route::new("POST", "/api/v1/nodes/{id}/transfer-leader", post(self::lead), lead),
+        Route::new("POST", "/api/v1/join-tokens", post(self::join_token), token),
     ]
 }
 
@@ -151,22 +151,16 @@ async fn remove(
     let mut body = json!({ "removed": id, "name": name });
     // What this node had applied before may be an old state with an old data key.
     match api.cluster.linearize(limits::PROPOSE_DEADLINE).await {
-        Ok(_) => body["resealed"] = reseal(&api, &caller).await,
+        Ok(_) => body["resealed"] = reseal_all(&api, &caller).await,
         Err(error) => {
-            let state = format!("failed: it cannot be confirmed which keys are to be sealed anew: {error}");
-            tracing::error!(node = %name, reason = %state, "no host key is sealed anew");
-            let keys = api
-                .cluster
-                .view()
-                .host_keys
-                .keys()
-                .map(ToString::to_string)
-                .collect::<Vec<_>>();
-            body["resealed"] = keys
-                .into_iter()
-                .map(|key| (key, Value::from(state.clone())))
-                .collect::<Map<_, _>>()
-                .into();
+            let state = format!("failed: it cannot be confirmed which keys must be resealed: {error}");
+            tracing::error!(node = %name, reason = %state, "failed to reseal secrets");
+            let view = api.cluster.view();
+            let objects = reseal::objects_with_secrets(&view);
+            let failed = objects
+                .iter()
+                .map(|object| (reseal_label(object), Value::from(state.clone())));
+            body["resealed"] = failed.collect::<Map<_, _>>().into();
             body["unconfirmed"] = state.into();
         }
     }
@@ -175,7 +169,7 @@ async fn remove(
 
 /// Removes the node that a path names; gives its id and its name.
 async fn remove_known(api: &AdminApi, caller: &Caller, part: &PathPart) -> Result<(NodeId, String), Problem> {
-    caller.confirm(api, Role::Owner).await?;
+    caller.confirm(api, AdminRole::Owner).await?;
     let id = known_id(api, part)?;
     if id == api.cluster.id() {
         let detail = "a node cannot be removed through itself: nothing was done; ask another member";
@@ -186,49 +180,33 @@ async fn remove_known(api: &AdminApi, caller: &Caller, part: &PathPart) -> Resul
     Ok((id, name))
 }
 
-/// Seals every host key with the newest data key. Gives, by name, what became of it.
-async fn reseal(api: &Arc<AdminApi>, caller: &Caller) -> Value {
-    let newest = api.cluster.data_key_id().to_be_bytes();
-    let mut told = Map::new();
-    for object in api.cluster.view().host_keys.values() {
-        if object.spec.sealed_private.starts_with(&newest) {
-            continue;
-        }
-        let result = match reseal_one(api, caller, object).await {
+/// Reseals every secret with the newest data key, and returns the result for each object.
+async fn reseal_all(api: &Arc<AdminApi>, caller: &Caller) -> Value {
+    let mut results = Map::new();
+    for object in reseal::stale_objects(&api.cluster.view(), api.cluster.data_key_id()) {
+        let label = reseal_label(&object);
+        let result = match reseal_one(api, caller, &object).await {
             Ok(()) => "resealed".to_owned(),
             Err(problem) => {
-                tracing::error!(host_key = %object.name, reason = %problem.detail, "a host key is not sealed anew");
+                tracing::error!(object = label, error = %problem.detail, "failed to reseal secrets");
                 format!("failed: {}", problem.detail)
             }
         };
-        told.insert(object.name.to_string(), result.into());
+        results.insert(label, result.into());
     }
-    Value::Object(told)
+    Value::Object(results)
 }
 
-async fn reseal_one(api: &Arc<AdminApi>, caller: &Caller, object: &Object<HostKey>) -> Result<(), Problem> {
-    let context = seal_context(&object.name);
-    let private = api.cluster.unseal(&context, &object.spec.sealed_private).await;
-    let private = private.map_err(|error| failed(&error))?;
-    let sealed_private = api.cluster.seal(&context, &private).map_err(|error| failed(&error))?;
-    let key = ObjectKey {
-        kind: Kind::HostKey,
-        name: object.name.clone(),
-    };
-    let spec = Spec::HostKey(HostKey {
-        sealed_private,
-        ..object.spec.clone()
-    });
-    let transaction = Transaction {
-        expected: vec![(key, Expected::Revision(object.revision))],
-        puts: vec![(object.name.clone(), spec)],
-        deletes: Vec::new(),
-        seen: Vec::new(),
-        held: Vec::new(),
-    };
+fn reseal_label(object: &Object<Spec>) -> String {
+    format!("{}/{}", object.spec.kind(), object.name)
+}
+
+async fn reseal_one(api: &Arc<AdminApi>, caller: &Caller, object: &Object<Spec>) -> Result<(), Problem> {
+    let transaction = reseal::transaction(&*api.cluster, object).await;
+    let transaction = transaction.map_err(|error| Problem::new(ProblemKind::NodeOperationFailed, error.to_string()))?;
     let request = border::random().map(RequestId);
-    let request = request.map_err(|reason| Problem::new(ProblemKind::Internal, reason))?;
-    let request = Asked::new(api, request, caller, &[b"reseal", object.name.as_str().as_bytes()]).await?;
+    let request = request.map_err(|error| Problem::new(ProblemKind::Internal, error.to_string()))?;
+    let request = Asked::new(api, request, caller, &[b"reseal", reseal_label(object).as_bytes()]).await?;
     change::make(api, caller, transaction, request).await.map(|_| ())
 }
 
@@ -253,7 +231,7 @@ async fn lead(
 
 /// Makes the node that a path names the leader; gives its name.
 async fn move_leadership(api: &AdminApi, caller: &Caller, part: &PathPart) -> Result<String, Problem> {
-    caller.confirm(api, Role::Owner).await?;
+    caller.confirm(api, AdminRole::Owner).await?;
     let id = known_id(api, part)?;
     let moved = api.cluster.transfer_leadership(Some(id)).await;
     moved.map_err(|error| failed(&error))?;
@@ -272,15 +250,14 @@ async fn join_token(
         let value =
             serde_json::from_slice(&bytes).map_err(|_| Problem::new(ProblemKind::Malformed, "the body is not JSON"))?;
         let mut fields = Fields::of(value, "")?;
-        let seconds = fields
-            .take("valid_seconds")?
-            .unwrap_or(limits::JOIN_TOKEN_SECONDS_DEFAULT);
+        let ttl: Option<TimeSpan> = fields.take("ttl")?;
+        let seconds = ttl.map_or(limits::JOIN_TOKEN_SECONDS_DEFAULT, |ttl| ttl.0.as_secs());
         fields.done()?;
         seconds
     };
     if !(1..=limits::JOIN_TOKEN_SECONDS_MAX).contains(&seconds) {
-        let reason = format!("must be from 1 to {}", limits::JOIN_TOKEN_SECONDS_MAX);
-        return Err(Problem::invalid("valid_seconds", reason));
+        let reason = format!("must be from 1s to {}", TimeSpan::secs(limits::JOIN_TOKEN_SECONDS_MAX));
+        return Err(Problem::invalid("ttl", reason));
     }
     let issuing = async move {
         let token = issue_token(&api, &caller, Duration::from_secs(seconds)).await;
@@ -295,12 +272,12 @@ async fn join_token(
     let token = change::to_its_end(issuing).await?;
     Ok(change::json(
         StatusCode::OK,
-        &json!({ "token": token, "valid_seconds": seconds }),
+        &json!({ "token": token, "ttl": TimeSpan::secs(seconds) }),
     ))
 }
 
 async fn issue_token(api: &AdminApi, caller: &Caller, valid: Duration) -> Result<String, Problem> {
-    caller.confirm(api, Role::Owner).await?;
+    caller.confirm(api, AdminRole::Owner).await?;
     let token = api.cluster.create_join_token(valid).await;
     token.map_err(|error| failed(&error))
 }

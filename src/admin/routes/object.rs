@@ -1,4 +1,4 @@
-//! `/api/v1/KIND` and `/api/v1/KIND/NAME`: list, read, put, patch and delete one object of any kind.
+//! `/api/v1/KINDS` and `/api/v1/KINDS/NAME`: list, read, put, patch and delete one object of any kind.
 
 use std::sync::Arc;
 
@@ -13,24 +13,23 @@ use serde_json::{Map, Value, json};
 use super::Route;
 use crate::admin::caller::Caller;
 use crate::admin::change::{self, Change, NewSecret};
+use crate::admin::dto::fields::Fields;
+use crate::admin::dto::{self, Built, ParseContext, schema};
 use crate::admin::openapi::{self, Doc, named};
 use crate::admin::problem::{Problem, ProblemKind};
 use crate::admin::query::{self, Options, PathPart, ReadQuery, WriteQuery};
 use crate::admin::select::Selection;
-use crate::admin::shapes::fields::Fields;
-use crate::admin::shapes::{self, Border, Built, kinds, schema};
 use crate::admin::tries::Tries;
 use crate::admin::{AdminApi, etag, limits, merge};
-use crate::catalog::command::role_needed;
-use crate::catalog::{Expected, Kind, ObjectKey, Role, Settings, Spec, Transaction, View};
+use crate::catalog::{AdminRole, Expected, Kind, ObjectKey, Spec, Transaction, View};
 
 /// Its routes: five a kind.
 pub fn routes() -> Vec<Route> {
     Kind::ALL
         .into_iter()
         .flat_map(|kind| {
-            let (word, name) = (kind.word(), openapi::kind_name(kind));
-            let list_path = format!("/api/v1/{word}");
+            let (word, name) = (kind.as_str(), openapi::kind_name(kind));
+            let list_path = format!("/api/v1/{}", kind.info().plural);
             let path = format!("{list_path}/{{name}}");
             let changed = |what: &str| {
                 Doc::new(format!("{what} {word}"), named("Changed"))
@@ -67,12 +66,12 @@ pub fn routes() -> Vec<Route> {
 
 fn list_doc(kind: Kind) -> Doc {
     let page = named(&format!("{}List", openapi::kind_name(kind)));
-    let mut doc = Doc::new(format!("List every {}", kind.word()), page)
+    let mut doc = Doc::new(format!("List every {}", kind.as_str()), page)
         .reads()
         .pages(schema::name());
     let pattern = json!({ "type": "string", "minLength": 1, "maxLength": limits::FILTER_BYTES_MAX });
     doc = doc.option("name", pattern, "A pattern with `*` and `?`.");
-    for (name, takes) in (kinds::row(kind).filters)() {
+    for (name, takes) in dto::filters(kind) {
         doc = doc.option(name, openapi::filter(takes), "Only what this fits.");
     }
     doc
@@ -83,10 +82,9 @@ async fn list(
     Extension(kind): Extension<Kind>,
     Options(pairs): Options<Vec<(String, String)>>,
 ) -> Result<Response, Problem> {
-    let row = kinds::row(kind);
-    let (selection, read) = Selection::parse(pairs, &(row.filters)())?;
+    let (selection, read) = Selection::parse(pairs, &dto::filters(kind))?;
     let view = query::view(&api, &read).await?;
-    let page = (row.page)(&view, &selection);
+    let page = dto::page(&view, kind, &selection);
     let body = json!({ "revision": view.revision, "objects": page.objects, "next": page.next });
     Ok(change::json(StatusCode::OK, &body))
 }
@@ -118,22 +116,16 @@ async fn read(
 
 /// The object as it is answered.
 fn shown(view: &View, key: &ObjectKey) -> Result<Value, Problem> {
-    shapes::show(view, key)
-        .or_else(|| default_settings(key))
+    dto::show(view, key)
+        .or_else(|| default_singleton(key))
         .ok_or_else(|| Problem::new(ProblemKind::NotFound, format!("{key} does not exist")))
 }
 
-/// Settings that were never written are shown with their defaults, at revision 0.
-fn default_settings(key: &ObjectKey) -> Option<Value> {
-    let asked = key.kind == Kind::Settings && key.name.as_str() == crate::catalog::settings::SETTINGS_NAME;
-    asked.then(|| {
-        json!({
-            "kind": key.kind.word(),
-            "name": key.name,
-            "revision": 0,
-            "spec": shapes::settings::show(&Settings::default()),
-        })
-    })
+/// Shows a singleton that was never written with its defaults, at revision 0.
+fn default_singleton(key: &ObjectKey) -> Option<Value> {
+    key.kind.info().singleton.filter(|name| *name == key.name.as_str())?;
+    let spec = dto::spec_to_json(&key.kind.deserialize_spec(json!({})).ok()?);
+    Some(json!({ "kind": key.kind, "name": key.name, "revision": 0, "spec": spec }))
 }
 
 async fn write(
@@ -183,8 +175,7 @@ pub fn at_once(
     wanted: Wanted,
     precondition: Option<Expected>,
 ) -> Option<(Spec, Expected)> {
-    let cheap = [Kind::Account, Kind::Group, Kind::Role, Kind::Storage, Kind::Ban];
-    if !cheap.contains(&key.kind) {
+    if !dto::supports_quick(key.kind) {
         return None;
     }
     let view = api.cluster.view();
@@ -195,11 +186,13 @@ pub fn at_once(
         Some(named) if named == pin => {}
         Some(_) => return None,
     }
-    let border = Border::new(&view, &*api.cluster, api.clock.now())
-        .for_owner(caller.role >= Role::Owner)
-        .only_quick();
+    let context = ParseContext {
+        owner: caller.role >= AdminRole::Owner,
+        quick: true,
+        ..ParseContext::new(&view, &*api.cluster, api.clock.now())
+    };
     let spec = wanted.whole(&view, key).ok()?;
-    let built = shapes::build(key, spec, "spec", &border).ok()?;
+    let built = dto::build(key, spec, "spec", &context).ok()?;
     built.secret.is_none().then_some((built.spec, pin))
 }
 
@@ -240,18 +233,14 @@ impl Wanted {
             Self::Whole(spec) => Ok(spec),
             Self::Patch(patch) => {
                 let present = shown(view, key)?;
-                Ok(merge::apply(
-                    &present["spec"],
-                    &patch,
-                    &(kinds::row(key.kind).properties)(),
-                ))
+                Ok(merge::apply(&present["spec"], patch, dto::input_schema(key.kind)))
             }
         }
     }
 }
 
 /// Builds objects from JSON against a confirmed state, off the async threads. Each comes back with the revision of
-/// the present object. `ended`: what is trusted or shown may have ended ([`Border::in_force_at`]).
+/// the present object. `ended`: what is trusted or shown may have ended ([`ParseContext::valid_at`]).
 pub async fn build(
     api: &Arc<AdminApi>,
     caller: &Caller,
@@ -267,18 +256,22 @@ pub async fn build(
     let internal = |_| Problem::new(ProblemKind::Internal, "the node is stopping");
     let permit = api.builds.clone().acquire_owned().await.map_err(|_| internal(()))?;
     let worker = api.clone();
-    let owner = caller.role >= Role::Owner;
+    let owner = caller.role >= AdminRole::Owner;
     let built = tokio::task::spawn_blocking(move || {
         let _permit = permit;
         let view: Arc<View> = worker.cluster.view();
-        let mut border = Border::new(&view, &*worker.cluster, worker.clock.now()).for_owner(owner);
-        border.in_force_at = border.in_force_at.filter(|_| !ended);
-        border.legacy_dsa = objects.iter().any(|(key, wanted, _)| wanted.takes_dsa(key.kind));
+        let now = worker.clock.now();
+        let context = ParseContext {
+            owner,
+            valid_at: (!ended).then_some(now),
+            legacy_dsa: objects.iter().any(|(key, wanted, _)| wanted.takes_dsa(key.kind)),
+            ..ParseContext::new(&view, &*worker.cluster, now)
+        };
         objects
             .into_iter()
             .map(|(key, wanted, path)| {
                 let spec = wanted.whole(&view, &key)?;
-                let built = shapes::build(&key, spec, &path, &border)?;
+                let built = dto::build(&key, spec, &path, &context)?;
                 let present = view.revision_of(&key);
                 Ok((key, built, present))
             })
@@ -292,7 +285,7 @@ pub async fn build(
 /// The spec in the body of a put: `{"spec": {...}}`, or a whole object whose kind and name match.
 fn spec_of(key: &ObjectKey, body: Value) -> Result<Value, Problem> {
     let mut fields = Fields::of(body, "")?;
-    for (name, value) in [("kind", key.kind.word()), ("name", key.name.as_str())] {
+    for (name, value) in [("kind", key.kind.as_str()), ("name", key.name.as_str())] {
         let given: Option<String> = fields.take(name)?;
         if given.is_some_and(|given| given != value) {
             let reason = format!("is not the one in the path, `{value}`");
@@ -320,7 +313,7 @@ async fn remove(
     Options(options): Options<WriteQuery>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    caller.need(role_needed(kind))?;
+    caller.need(kind.info().write_role)?;
     let key = ObjectKey {
         kind,
         name: part.name()?,

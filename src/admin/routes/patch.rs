@@ -15,10 +15,8 @@ use super::object::{Wanted, build, take};
 use crate::admin::caller::Caller;
 use crate::admin::problem::{Problem, ProblemKind};
 use crate::admin::query::{self, Options, PathPart, WriteQuery};
-use crate::admin::shapes::kinds;
 use crate::admin::tries::Tries;
-use crate::admin::{AdminApi, etag, limits, merge};
-use crate::catalog::command::role_needed;
+use crate::admin::{AdminApi, dto, etag, limits, merge};
 use crate::catalog::{Expected, Kind, ObjectKey, Transaction};
 
 /// The media types of a patch.
@@ -33,7 +31,7 @@ pub(super) async fn patch(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
-    caller.need(role_needed(kind))?;
+    caller.need(kind.info().write_role)?;
     let key = ObjectKey {
         kind,
         name: part.name()?,
@@ -43,7 +41,7 @@ pub(super) async fn patch(
     let precondition = etag::expected(&headers)?;
     let body = query::body(body).await?;
     let request = query::asked(&api, &caller, &format!("patch {key}"), &headers, &body).await?;
-    let patch = merge::of_spec(query::json(&body)?, &(kinds::row(kind).properties)())?;
+    let patch = merge::of_spec(query::json(&body)?, dto::input_schema(kind))?;
     let mut tries = Tries::new(request, wait, precondition, limits::PATCH_TRIES_MAX);
     if body.len() <= limits::QUICK_BYTES_MAX {
         let wanted = Wanted::Patch(patch.clone());

@@ -15,20 +15,18 @@ use serde_json::{Map, Value, json};
 use super::Route;
 use super::apply::key;
 use crate::admin::change;
+use crate::admin::dto::fields::Fields;
+use crate::admin::dto::schema;
 use crate::admin::history::{self, Since};
 use crate::admin::openapi::{self, Doc, named, of_type};
 use crate::admin::plan;
 use crate::admin::problem::{Problem, ProblemKind};
 use crate::admin::query::{Options, PlanQuery, Write};
 use crate::admin::rollback::target;
-use crate::admin::shapes::fields::Fields;
-use crate::admin::shapes::host_key::seal_context;
-use crate::admin::shapes::schema;
 use crate::admin::tries::Tries;
 use crate::admin::{AdminApi, limits};
-use crate::catalog::command::role_needed;
 use crate::catalog::limits::STEPS_MAX;
-use crate::catalog::{Expected, Object, ObjectKey, Spec, Transaction, certificate};
+use crate::catalog::{Expected, Object, ObjectKey, Secret, Spec, Transaction};
 
 /// Its route.
 pub fn routes() -> Vec<Route> {
@@ -90,7 +88,7 @@ async fn rollback(Options(options): Options<PlanQuery>, write: Write) -> Result<
         let (transaction, left) = transaction(&api, since, asked.with_credentials).await?;
         let puts = transaction.puts.iter().map(|(_, spec)| spec.kind());
         for kind in puts.chain(transaction.deletes.iter().map(|key| key.kind)) {
-            caller.need(role_needed(kind))?;
+            caller.need(kind.info().write_role)?;
         }
         let view = api.cluster.view();
         if options.dry_run {
@@ -99,10 +97,10 @@ async fn rollback(Options(options): Options<PlanQuery>, write: Write) -> Result<
         }
         let plan = plan::to_json(&plan::differences(&view, &transaction));
         if transaction.puts.is_empty() && transaction.deletes.is_empty() {
-            let body = json!({ "revision": view.revision, "plan": plan, "left_as_they_are": left });
+            let body = json!({ "revision": view.revision, "plan": plan, "skipped": left });
             return Ok(change::json(StatusCode::OK, &body));
         }
-        let told = Map::from_iter([("plan".to_owned(), plan), ("left_as_they_are".to_owned(), left)]);
+        let told = Map::from_iter([("plan".to_owned(), plan), ("skipped".to_owned(), left)]);
         let answer = tries.make_with(&api, &caller, transaction, Vec::new(), told).await;
         if let Some(answer) = answer {
             return answer.map_err(|problem| asked.advise(problem));
@@ -123,7 +121,7 @@ async fn transaction(api: &AdminApi, since: Since, with_credentials: bool) -> Re
         let last = present.as_ref().or(gone.as_ref().map(|object| &object.spec));
         let made = target(&key, then.as_ref(), present.as_ref(), with_credentials).with_lists_of(last);
         if !made.left.is_empty() {
-            left.push(json!({ "kind": key.kind.word(), "name": key.name, "fields": made.left }));
+            left.push(json!({ "kind": key.kind.as_str(), "name": key.name, "fields": made.left }));
         }
         if made.spec == present {
             continue;
@@ -143,19 +141,9 @@ async fn transaction(api: &AdminApi, since: Since, with_credentials: bool) -> Re
 
 /// A private key of the past may be sealed with a data key that is gone.
 async fn usable(api: &AdminApi, key: &ObjectKey, spec: &Spec) -> Result<(), Problem> {
-    let (context, sealed) = match spec {
-        Spec::HostKey(host_key) => (seal_context(&key.name), vec![&host_key.sealed_private]),
-        Spec::Certificate(certificate) => {
-            let issued = certificate.issued.as_ref().map(|issued| &issued.key);
-            let requested = certificate.requested.as_ref().map(|requested| &requested.key);
-            let keys = issued.into_iter().chain(requested);
-            let sealed = keys.map(|key| &key.sealed_private).collect();
-            (certificate::context(&key.name), sealed)
-        }
-        _ => return Ok(()),
-    };
-    for sealed in sealed {
-        let opened = api.cluster.unseal(&context, sealed).await;
+    let context = Secret::context(key.kind, &key.name);
+    for (_, secret) in spec.secrets() {
+        let opened = api.cluster.unseal(&context, &secret.sealed).await;
         opened.map_err(|error: NodeError| {
             let detail =
                 format!("{key} of that revision cannot be opened any more ({error}); name the other objects alone");

@@ -1,4 +1,4 @@
-//! `GET /api/v1/session` and `POST /api/v1/session/ID/close`: live sessions of all nodes.
+//! `GET /api/v1/sessions` and `POST /api/v1/sessions/ID/close`: live sessions of all nodes.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ use crate::admin::peers::{
 use crate::admin::problem::{Problem, ProblemKind};
 use crate::admin::query::{Options, PathPart};
 use crate::admin::{AdminApi, change, limits, select};
-use crate::catalog::Role;
+use crate::catalog::AdminRole;
 use crate::events::Event;
 use crate::ids::SessionId;
 
@@ -54,8 +54,8 @@ pub fn routes() -> Vec<Route> {
     }
     let closed = Doc::new("Close a session", fields(&[("closed", text()), ("node", text())]));
     vec![
-        Route::new("GET", "/api/v1/session", get(self::list_sessions), sessions),
-        Route::new("POST", "/api/v1/session/{id}/close", post(close), closed),
+        Route::new("GET", "/api/v1/sessions", get(self::list_sessions), sessions),
+        Route::new("POST", "/api/v1/sessions/{id}/close", post(close), closed),
     ]
 }
 
@@ -158,7 +158,7 @@ async fn close(
     let id: SessionId = part
         .0
         .parse()
-        .map_err(|reason: String| Problem::new(ProblemKind::Malformed, reason))?;
+        .map_err(|error| Problem::new(ProblemKind::Malformed, format!("{error}")))?;
     let closing = async move {
         let closed = close_anywhere(&api, &caller, id).await;
         api.journal.record(Event::SessionCloseAsked {
@@ -177,7 +177,7 @@ async fn close(
 
 /// Asks every node to close the session; gives the name of the one that had it.
 async fn close_anywhere(api: &AdminApi, caller: &Caller, id: SessionId) -> Result<String, Problem> {
-    caller.confirm(api, Role::Operator).await?;
+    caller.confirm(api, AdminRole::Operator).await?;
     let asked: Vec<Asked<CloseAnswer>> = ask(api, CLOSE_SESSION, &CloseQuestion { id: id.to_string() }).await;
     let mut unreachable = Vec::new();
     for node in asked {

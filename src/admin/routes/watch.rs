@@ -31,9 +31,9 @@ use crate::admin::openapi::{Doc, of_type};
 use crate::admin::problem::{Problem, ProblemKind};
 use crate::admin::query::{self, Options, ReadQuery};
 use crate::admin::watch::{Changes, TooOld};
-use crate::admin::{AdminApi, history, limits, shapes};
+use crate::admin::{AdminApi, dto, history, limits};
 use crate::catalog::apply::authority;
-use crate::catalog::{Kind, ObjectKey, Role};
+use crate::catalog::{AdminRole, Kind, ObjectKey};
 
 /// Its route.
 pub fn routes() -> Vec<Route> {
@@ -153,8 +153,8 @@ fn kinds(words: Option<&str>) -> Result<BTreeSet<Kind>, Problem> {
     words
         .split(',')
         .map(|word| {
-            Kind::from_word(word).ok_or_else(|| {
-                let known: Vec<_> = Kind::ALL.into_iter().map(Kind::word).collect();
+            Kind::parse(word).ok_or_else(|| {
+                let known: Vec<_> = Kind::ALL.into_iter().map(Kind::as_str).collect();
                 let detail = format!("`kinds` names what is no kind; known are {}", known.join(", "));
                 Problem::new(ProblemKind::Malformed, detail)
             })
@@ -281,8 +281,8 @@ impl Watcher {
             if self.kinds.contains(&key.kind) {
                 // Only the last event of a revision bears its id: a watch that goes on there has missed nothing.
                 let id = whole.then_some(*revision);
-                let mut data = json!({ "revision": revision, "kind": key.kind.word(), "name": key.name });
-                match shapes::show(&view, key) {
+                let mut data = json!({ "revision": revision, "kind": key.kind.as_str(), "name": key.name });
+                match dto::show(&view, key) {
                     Some(object) => {
                         data["revision"] = object["revision"].clone();
                         data["object"] = object;
@@ -322,9 +322,10 @@ impl Watcher {
         if let Some(reason) = self.api.banned(self.caller.origin) {
             return Err(reason);
         }
-        let role = authority(&self.api.cluster.view(), &self.caller.actor, self.api.clock.now())?;
-        if role < Role::Viewer {
-            return Err(format!("the role {} may not watch", role.word()));
+        let role = authority(&self.api.cluster.view(), &self.caller.actor, self.api.clock.now());
+        let role = role.map_err(|denial| denial.to_string())?;
+        if role < AdminRole::Viewer {
+            return Err(format!("the role {} may not watch", role.as_str()));
         }
         Ok(())
     }

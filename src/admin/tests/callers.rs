@@ -14,7 +14,7 @@ async fn every_route_is_refused_without_and_with_a_foreign_credential() {
     let node = Node::new();
     let token = administrator(&node, "anna", "owner").await;
     let expired = json!({ "administrator": "anna", "expires_at": "2027-01-15T07:59:59Z" });
-    let expired = node.put("api-token/expired", expired).await;
+    let expired = node.put("api-tokens/expired", expired).await;
     let expired = expired.body["secrets"][0]["secret"].as_str().unwrap().to_owned();
     let good = format!("Bearer {token}");
     let mixes: Vec<Vec<String>> = vec![
@@ -44,7 +44,7 @@ async fn every_route_is_refused_without_and_with_a_foreign_credential() {
             assert_eq!(answer.headers["www-authenticate"], "Bearer realm=\"argosy\"");
         }
     }
-    for path in ["/", "/api/v1", "/api/v1/nothing", "/api/v1/account/..;/x", "/health"] {
+    for path in ["/", "/api/v1", "/api/v1/nothing", "/api/v1/accounts/..;/x", "/health"] {
         assert_eq!(remote(&node, "GET", path, &[]).await.status, 401, "{path}");
     }
     assert_eq!(remote(&node, "GET", "/api/v1/status", &[&good]).await.status, 200);
@@ -61,12 +61,12 @@ async fn every_route_is_refused_without_and_with_a_foreign_credential() {
 #[tokio::test]
 async fn a_role_may_what_the_table_says_and_no_more() {
     use crate::admin::roles::Needs;
-    use crate::catalog::Role;
+    use crate::catalog::AdminRole;
     let node = Node::new();
-    for role in [Role::Viewer, Role::Operator, Role::Owner] {
-        let token = administrator(&node, role.word(), role.word()).await;
+    for role in [AdminRole::Viewer, AdminRole::Operator, AdminRole::Owner] {
+        let token = administrator(&node, role.as_str(), role.as_str()).await;
         let header = format!("Bearer {token}");
-        for (method, path, needs) in roles::TABLE {
+        for (method, path, needs) in roles::table() {
             // A name that is nobody's, so that what is allowed fails later, or does no harm.
             let path = path.replace("{name}", "nobody").replace("{id}", ID);
             // A watch that is taken would not end.
@@ -93,7 +93,7 @@ async fn a_banned_address_is_told_the_nodes_health_and_nothing_else() {
     let node = Node::new();
     let token = format!("Bearer {}", administrator(&node, "anna", "owner").await);
     let ban = json!({ "network": "192.0.2.0/24", "reason": "abuse" });
-    node.put("ban/abuse", ban).await;
+    node.put("bans/abuse", ban).await;
     let shown = [token.as_str()];
     let banned = |path| remote_from(&node, "192.0.2.9:50000".parse().unwrap(), "GET", path, &shown);
     for path in ["/health/live", "/health/ready", "/health/cluster", "/metrics"] {
@@ -104,7 +104,7 @@ async fn a_banned_address_is_told_the_nodes_health_and_nothing_else() {
     }
     assert_eq!(remote(&node, "GET", "/api/v1/status", &[&token]).await.status, 200);
     // The way out: root on the node is never banned.
-    assert_eq!(node.ask("DELETE", "/api/v1/ban/abuse", &[], "").await.status, 200);
+    assert_eq!(node.ask("DELETE", "/api/v1/bans/abuse", &[], "").await.status, 200);
     assert_eq!(banned("/api/v1/status").await.status, 200);
 }
 
@@ -113,7 +113,7 @@ async fn nobody_bans_the_address_from_which_the_ban_is_asked_for() {
     let node = Node::new();
     let token = administrator(&node, "otto", "operator").await;
     let put = async |ban: Value| {
-        let request = http::Request::put("/api/v1/ban/all").header("authorization", format!("Bearer {token}"));
+        let request = http::Request::put("/api/v1/bans/all").header("authorization", format!("Bearer {token}"));
         let origin = Origin::Remote("192.0.2.9:50000".parse().unwrap());
         node.send(request.body(spec(&ban)).unwrap(), Some(origin)).await
     };
@@ -187,12 +187,12 @@ async fn a_disabled_administrator_and_a_deleted_token_are_refused() {
     let token = format!("Bearer {}", administrator(&node, "anna", "owner").await);
     let status = async || remote(&node, "GET", "/api/v1/status", &[&token]).await.status;
     assert_eq!(status().await, 200);
-    node.put("administrator/anna", json!({ "role": "owner", "enabled": false }))
+    node.put("administrators/anna", json!({ "role": "owner", "enabled": false }))
         .await;
     assert_eq!(status().await, 401);
-    node.put("administrator/anna", json!({ "role": "owner" })).await;
+    node.put("administrators/anna", json!({ "role": "owner" })).await;
     assert_eq!(status().await, 200);
-    assert_eq!(node.ask("DELETE", "/api/v1/api-token/anna", &[], "").await.status, 200);
+    assert_eq!(node.ask("DELETE", "/api/v1/api-tokens/anna", &[], "").await.status, 200);
     assert_eq!(status().await, 401);
 }
 
@@ -200,16 +200,18 @@ async fn a_disabled_administrator_and_a_deleted_token_are_refused() {
 async fn secrets_are_found_in_no_answer() {
     let node = Node::new();
     let password = "planted password";
-    node.put("account/alice", json!({ "password": password })).await;
-    node.put("administrator/anna", json!({ "role": "owner", "password": password }))
+    node.put("accounts/alice", json!({ "password": password })).await;
+    node.put("administrators/anna", json!({ "role": "owner", "password": password }))
         .await;
-    let made = node.put("api-token/t", json!({ "administrator": "anna" })).await;
+    let made = node.put("api-tokens/t", json!({ "administrator": "anna" })).await;
     let secret = made.body["secrets"][0]["secret"].as_str().unwrap().to_owned();
-    node.put("host-key/main", json!({ "algorithm": "ed25519" })).await;
+    node.put("host-keys/main", json!({ "algorithm": "ed25519" })).await;
     let view = node.cluster.view();
     let hash = view.accounts.get("alice").unwrap().spec.password.clone().unwrap().0;
     for kind in Kind::ALL {
-        let list = node.ask("GET", &format!("/api/v1/{}", kind.word()), &[], "").await;
+        let list = node
+            .ask("GET", &format!("/api/v1/{}", kind.info().plural), &[], "")
+            .await;
         for planted in [
             password,
             secret.as_str(),
@@ -224,7 +226,7 @@ async fn secrets_are_found_in_no_answer() {
     }
     // Not even in what refuses a request that holds one.
     let body = json!({ "spec": { "password": password, "passwort": password } }).to_string();
-    let refused = node.ask("PUT", "/api/v1/account/alice", &[], &body).await;
+    let refused = node.ask("PUT", "/api/v1/accounts/alice", &[], &body).await;
     assert!(!refused.text.contains("planted"), "{}", refused.text);
 }
 
@@ -234,11 +236,11 @@ async fn a_token_keeps_its_secret_until_it_is_rotated_and_a_repeated_request_sho
     administrator(&node, "anna", "owner").await;
     let hash = || node.cluster.view().api_tokens.get("anna").unwrap().spec.secret_hash;
     let before = hash();
-    let kept = node.put("api-token/anna", json!({ "administrator": "anna" })).await;
+    let kept = node.put("api-tokens/anna", json!({ "administrator": "anna" })).await;
     assert_eq!(kept.body["secrets"], Value::Null);
     assert_eq!(hash(), before);
     let rotated = node
-        .put("api-token/anna", json!({ "administrator": "anna", "rotate": true }))
+        .put("api-tokens/anna", json!({ "administrator": "anna", "rotate": true }))
         .await;
     assert!(
         rotated.body["secrets"][0]["secret"]
@@ -254,7 +256,7 @@ async fn failed_tokens_are_answered_later_and_later_but_valid_ones_at_once() {
     let node = Node::new();
     let token = format!("Bearer {}", administrator(&node, "anna", "owner").await);
     let peer: SocketAddr = "192.0.2.9:50000".parse().unwrap();
-    let get = async |token: &str| remote_from(&node, peer, "GET", "/api/v1/node", &[token]).await.status;
+    let get = async |token: &str| remote_from(&node, peer, "GET", "/api/v1/nodes", &[token]).await.status;
     let begun = std::time::Instant::now();
     for _ in 0..limits::FAILURES_FREE + 2 {
         assert_eq!(get("Bearer argosy_guess").await, 401);
@@ -274,31 +276,31 @@ async fn what_is_done_outside_the_catalog_is_judged_by_a_confirmed_state() {
     let token = administrator(&node, "anna", "owner").await;
     let row = node.cluster.view().api_tokens.get("anna").unwrap().spec.clone();
     let actor = |secret_hash| crate::catalog::Actor::Administrator {
-        name: row.administrator.clone(),
+        name: row.administrator.name().clone(),
         token: crate::ids::Name::parse("anna").unwrap(),
         secret_hash,
     };
     let caller = |secret_hash| crate::admin::caller::Caller {
         actor: actor(secret_hash),
-        role: crate::catalog::Role::Owner,
+        role: crate::catalog::AdminRole::Owner,
         origin: Origin::Remote("192.0.2.9:50000".parse().unwrap()),
     };
-    let owner = crate::catalog::Role::Owner;
+    let owner = crate::catalog::AdminRole::Owner;
     assert!(caller(row.secret_hash).confirm(&node.api, owner).await.is_ok());
     let rotated = caller([9; 32]).confirm(&node.api, owner).await.unwrap_err();
     assert!(rotated.detail.contains("was replaced"), "{}", rotated.detail);
     // Made an operator after the guard let the request in.
-    node.put("administrator/anna", json!({ "role": "operator" })).await;
+    node.put("administrators/anna", json!({ "role": "operator" })).await;
     assert!(caller(row.secret_hash).confirm(&node.api, owner).await.is_err());
-    node.put("administrator/anna", json!({ "role": "owner" })).await;
+    node.put("administrators/anna", json!({ "role": "owner" })).await;
 
     node.cluster.quorum.store(false, Ordering::SeqCst);
     let header = format!("Bearer {token}");
     for (method, path) in [
-        ("POST", "/api/v1/join-token".to_owned()),
-        ("DELETE", "/api/v1/node/2".to_owned()),
-        ("POST", "/api/v1/node/1/lead".to_owned()),
-        ("POST", format!("/api/v1/session/{ID}/close")),
+        ("POST", "/api/v1/join-tokens".to_owned()),
+        ("DELETE", "/api/v1/nodes/2".to_owned()),
+        ("POST", "/api/v1/nodes/1/transfer-leader".to_owned()),
+        ("POST", format!("/api/v1/sessions/{ID}/close")),
     ] {
         let answer = remote(&node, method, &path, &[&header]).await;
         problem(&answer, 503, "not-confirmed", "nothing was done");

@@ -37,14 +37,14 @@ async fn post(node: &Node, path: &str, body: &Value) -> Answer {
 async fn an_export_tells_that_keys_are_left_out_and_is_applied_once_they_were_brought() {
     let (node, other) = (Node::new(), Node::new());
     let main = brought(&node);
-    node.put("certificate/main", main.clone()).await;
+    node.put("certificates/main", main.clone()).await;
     node.put(
-        "certificate/asked",
+        "certificates/asked",
         json!({ "request": { "names": ["files.example.org"] } }),
     )
     .await;
     node.put(
-        "service/ftps",
+        "services/ftps",
         json!({ "kind": "ftps", "port": 21, "tls": { "certificates": ["main"] } }),
     )
     .await;
@@ -57,7 +57,7 @@ async fn an_export_tells_that_keys_are_left_out_and_is_applied_once_they_were_br
         assert_eq!(certificates.len(), 1, "{text}");
         assert_eq!(certificates[0]["spec"]["chain"], main["chain"]);
         let left = |name: &str| {
-            let all = document["left_out"].as_array().unwrap().iter();
+            let all = document["omitted"].as_array().unwrap().iter();
             let of = |one: &&Value| one["kind"] == "certificate" && one["name"] == name;
             all.clone().find(of).unwrap()["what"].as_str().unwrap().to_owned()
         };
@@ -73,17 +73,17 @@ async fn an_export_tells_that_keys_are_left_out_and_is_applied_once_they_were_br
         refused.text
     );
     assert!(other.cluster.view().certificates.is_empty());
-    other.put("certificate/main", brought(&other)).await;
+    other.put("certificates/main", brought(&other)).await;
     let refused = post(&other, "apply", &document).await;
     problem(&refused, 422, "invalid", "leave this one out");
-    other.put("certificate/main", main).await;
+    other.put("certificates/main", main).await;
     let applied = post(&other, "apply", &document).await;
     assert_eq!(applied.status, 200, "{}", applied.text);
     let there = other.cluster.view();
     assert!(there.services.get("ftps").is_some());
     let opened = there.certificates.get("main").unwrap().spec.issued.clone().unwrap();
     assert!(
-        !opened.key.sealed_private.is_empty(),
+        !opened.key.private.sealed.is_empty(),
         "the key that was brought is kept"
     );
 }
@@ -95,9 +95,9 @@ async fn a_rollback_to_a_certificate_is_refused_once_its_key_cannot_be_opened() 
         |_: &Node| json!({ "request": { "names": ["files.example.org"] } }),
     ] {
         let node = Node::new();
-        node.put("certificate/main", bring(&node)).await;
+        node.put("certificates/main", bring(&node)).await;
         node.cluster.data_key.store(2, Ordering::SeqCst);
-        node.put("certificate/main", brought(&node)).await;
+        node.put("certificates/main", brought(&node)).await;
         let back = json!({ "revision": 1, "with_credentials": true });
         let plan = post(&node, "rollback?dry_run=true", &back).await;
         assert_eq!(plan.status, 200, "{}", plan.text);
@@ -149,7 +149,7 @@ async fn a_certificate_that_is_wrong_is_refused_with_its_field_and_changes_nothi
         (json!({}), "spec", "says nothing of what to make"),
     ] {
         let body = super::spec(&spec);
-        let answer = node.ask("PUT", "/api/v1/certificate/main", &[], &body).await;
+        let answer = node.ask("PUT", "/api/v1/certificates/main", &[], &body).await;
         problem(&answer, 422, "invalid", word);
         assert_eq!(answer.body["field"], field, "{}", answer.text);
         assert!(!answer.text.contains("PRIVATE KEY"), "{}", answer.text);
@@ -179,11 +179,11 @@ async fn an_authority_that_is_wrong_is_refused_with_its_field_and_changes_nothin
         json!({
             "kind": "tls-client",
             "certificates": certificates.collect::<Vec<_>>(),
-            "revocation_lists": lists.collect::<Vec<_>>(),
+            "crls": lists.collect::<Vec<_>>(),
         })
     };
     let list = |issuer, number| testing::revoking(issuer, number, &[7]);
-    node.put("authority/partners", authority(&[&anchor], &[list(&own, 5)]))
+    node.put("authorities/partners", authority(&[&anchor], &[list(&own, 5)]))
         .await;
     let before = node.cluster.view().revision;
     let late = testing::revoking_until(&own, 6, &[7], 2025);
@@ -197,29 +197,14 @@ async fn an_authority_that_is_wrong_is_refused_with_its_field_and_changes_nothin
         ),
         (&[&anchor, &ended.certificate], vec![], "certificates[1]", "has expired"),
         (&[&odd], vec![], "certificates[0]", "is of a form that is not supported"),
-        (
-            &[&anchor],
-            vec![list(&other, 6)],
-            "revocation_lists[0]",
-            "is of CN=Others",
-        ),
-        (
-            &[&anchor],
-            vec![list(&namesake, 6)],
-            "revocation_lists[0]",
-            "is not signed by",
-        ),
-        (&[&anchor], vec![list(&own, 4)], "revocation_lists[0]", "is older than"),
-        (&[&anchor], vec![late], "revocation_lists[0]", "is stale"),
-        (
-            &[&anchor],
-            vec![list(&own, 6), list(&own, 7)],
-            "revocation_lists",
-            "has two lists",
-        ),
+        (&[&anchor], vec![list(&other, 6)], "crls[0]", "is of CN=Others"),
+        (&[&anchor], vec![list(&namesake, 6)], "crls[0]", "is not signed by"),
+        (&[&anchor], vec![list(&own, 4)], "crls[0]", "is older than"),
+        (&[&anchor], vec![late], "crls[0]", "is stale"),
+        (&[&anchor], vec![list(&own, 6), list(&own, 7)], "crls", "has two lists"),
     ] {
         let body = spec(&authority(certificates, &lists));
-        let answer = node.ask("PUT", "/api/v1/authority/partners", &[], &body).await;
+        let answer = node.ask("PUT", "/api/v1/authorities/partners", &[], &body).await;
         problem(&answer, 422, "invalid", word);
         assert_eq!(answer.body["field"], format!("spec.{field}"), "{}", answer.text);
     }
@@ -234,10 +219,10 @@ async fn lists_that_were_fetched_leave_one_change_to_look_at_and_the_last_one_to
         let authority = json!({
             "kind": "tls-client",
             "certificates": [pem::write("CERTIFICATE", testing::anchor(&own).der())],
-            "revocation_lists": [pem::write("X509 CRL", testing::revoking(&own, number, &[7]).der())],
+            "crls": [pem::write("X509 CRL", testing::revoking(&own, number, &[7]).der())],
             "revocation_source": { "url": "http://crl.example.org/ca.crl" },
         });
-        node.put("authority/partners", authority).await;
+        node.put("authorities/partners", authority).await;
     }
     let get = async |path: &str| node.ask("GET", &format!("/api/v1/history{path}"), &[], "").await;
     let told = get("").await.body["entries"].clone();
@@ -252,11 +237,11 @@ async fn lists_that_were_fetched_leave_one_change_to_look_at_and_the_last_one_to
     let diff = get("/diff?kind=authority&name=partners&from=1").await;
     assert_eq!(diff.body["action"], "update", "{}", diff.text);
 
-    node.ask("DELETE", "/api/v1/authority/partners", &[], "").await;
+    node.ask("DELETE", "/api/v1/authorities/partners", &[], "").await;
     let back = post(&node, "rollback", &json!({ "revision": 1, "with_credentials": true })).await;
     assert_eq!(back.status, 200, "{}", back.text);
-    assert_eq!(back.body["left_as_they_are"][0]["fields"], json!(["revocation_lists"]));
+    assert_eq!(back.body["skipped"][0]["fields"], json!(["crls"]));
     let view = node.cluster.view();
-    let lists = &view.authorities.get("partners").unwrap().spec.revocation_lists;
+    let lists = &view.authorities.get("partners").unwrap().spec.crls;
     assert_eq!(lists[0].facts().unwrap().number.as_deref(), Some(&[4][..]));
 }

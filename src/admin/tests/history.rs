@@ -24,19 +24,20 @@ async fn post(node: &Node, path: &str, body: &Value) -> Answer {
 /// Revisions 1 to 5: a storage, an account, its change, another account, and the removal of the first.
 async fn with_past() -> Node {
     let node = Node::new();
-    node.put("storage/files", json!({ "root": "/srv/files" })).await;
+    node.put("storages/files", json!({ "root": "/srv/files" })).await;
     node.put(
-        "account/alice",
-        json!({ "password": "correct horse", "sessions_max": 2 }),
+        "accounts/alice",
+        json!({ "password": "correct horse", "max_sessions": 2 }),
     )
     .await;
     node.put(
-        "account/alice",
-        json!({ "password": "another horse", "sessions_max": 9, "enabled": false }),
+        "accounts/alice",
+        json!({ "password": "another horse", "max_sessions": 9, "enabled": false }),
     )
     .await;
-    node.put("account/bob", json!({ "home": { "storage": "files" } })).await;
-    node.ask("DELETE", "/api/v1/account/alice", &[], "").await;
+    node.put("accounts/bob", json!({ "home": { "storage": "files" } }))
+        .await;
+    node.ask("DELETE", "/api/v1/accounts/alice", &[], "").await;
     node
 }
 
@@ -77,8 +78,8 @@ async fn every_change_is_told_with_who_when_from_where_before_and_after() {
     let object = &third["objects"][0];
     assert_eq!(
         (
-            &object["before"]["spec"]["sessions_max"],
-            &object["after"]["spec"]["sessions_max"]
+            &object["before"]["spec"]["max_sessions"],
+            &object["after"]["spec"]["max_sessions"]
         ),
         (&json!(2), &json!(9))
     );
@@ -92,7 +93,7 @@ async fn every_change_is_told_with_who_when_from_where_before_and_after() {
         .map(|field| &field["field"])
         .collect();
     assert!(
-        fields.contains(&&json!("spec.sessions_max")) && fields.contains(&&json!("spec.enabled")),
+        fields.contains(&&json!("spec.max_sessions")) && fields.contains(&&json!("spec.enabled")),
         "{diff}"
     );
     assert_eq!(
@@ -132,14 +133,10 @@ async fn a_rollback_brings_back_what_was_but_no_credential_unless_told() {
     assert_eq!(back.status, 200, "{}", back.text);
     let alice = node.cluster.view().accounts.get("alice").unwrap().spec.clone();
     assert_eq!(
-        (alice.sessions_max, alice.enabled, alice.password),
+        (alice.max_sessions, alice.enabled, alice.password),
         (Some(2), false, None)
     );
-    assert!(
-        back.body["left_as_they_are"].to_string().contains("password"),
-        "{}",
-        back.text
-    );
+    assert!(back.body["skipped"].to_string().contains("password"), "{}", back.text);
     assert!(
         node.cluster.view().accounts.get("bob").is_some(),
         "what was not named was touched"
@@ -202,7 +199,7 @@ async fn a_ban_that_the_cluster_made_is_not_said_to_have_been_there_before_it_an
 #[tokio::test]
 async fn a_rollback_that_a_credential_is_in_the_way_of_says_how_to_go_back_all_the_same() {
     let node = with_past().await;
-    node.put("administrator/first", json!({ "role": "owner" })).await;
+    node.put("administrators/first", json!({ "role": "owner" })).await;
     let before = node.cluster.view().revision;
     administrator(&node, "anna", "viewer").await;
     for path in ["rollback?dry_run=true", "rollback"] {
@@ -227,7 +224,7 @@ async fn a_dry_run_tells_what_an_apply_would_do_or_why_it_would_be_refused() {
     let other = post(
         &node,
         "apply?dry_run=true",
-        &bob(json!({ "home": home, "sessions_max": 1, "password": "correct horse" })),
+        &bob(json!({ "home": home, "max_sessions": 1, "password": "correct horse" })),
     )
     .await;
     let change = &other.body["plan"]["changes"][0];
@@ -235,14 +232,14 @@ async fn a_dry_run_tells_what_an_apply_would_do_or_why_it_would_be_refused() {
         (&change["action"], &change["secrets_changed"]),
         (&json!("update"), &json!(["password"]))
     );
-    assert!(change["fields"].to_string().contains("spec.sessions_max"), "{change}");
+    assert!(change["fields"].to_string().contains("spec.max_sessions"), "{change}");
     let dangling = post(
         &node,
         "apply?dry_run=true",
         &bob(json!({ "home": { "storage": "none" } })),
     )
     .await;
-    problem(&dangling, 422, "dangling", "storage `none`");
+    problem(&dangling, 422, "missing-reference", "storage `none`");
     assert_eq!(dangling.body["plan"]["counts"]["update"], 1);
     assert_eq!(node.cluster.view().revision, 5);
 }
@@ -250,15 +247,18 @@ async fn a_dry_run_tells_what_an_apply_would_do_or_why_it_would_be_refused() {
 #[tokio::test]
 async fn an_export_applied_elsewhere_gives_the_same_catalog() {
     let node = with_past().await;
-    node.put("host-key/main", json!({})).await;
-    node.put("service/sftp", json!({ "port": 22, "host_keys": ["main"] }))
+    node.put("host-keys/main", json!({})).await;
+    node.put("services/sftp", json!({ "port": 22, "host_keys": ["main"] }))
         .await;
-    node.put("group/partners", json!({ "roles": [] })).await;
-    node.put("settings/cluster", json!({ "passwords": { "former_kept": 2 } }))
+    node.put("groups/partners", json!({ "roles": [] })).await;
+    node.put("settings/cluster", json!({ "passwords": { "history_count": 2 } }))
         .await;
     for password in ["battery staple", "correct horse"] {
-        node.put("account/carol", json!({ "password": password, "groups": ["partners"] }))
-            .await;
+        node.put(
+            "accounts/carol",
+            json!({ "password": password, "groups": ["partners"] }),
+        )
+        .await;
     }
     let token = administrator(&node, "anna", "owner").await;
 
@@ -267,7 +267,7 @@ async fn an_export_applied_elsewhere_gives_the_same_catalog() {
         !plain.to_string().contains("argon2") && !plain.to_string().contains("PRIVATE"),
         "{plain}"
     );
-    let left = plain["left_out"].to_string();
+    let left = plain["omitted"].to_string();
     assert!(
         left.contains("carol") && left.contains("main") && left.contains("anna"),
         "{left}"
@@ -310,12 +310,14 @@ async fn an_export_applied_elsewhere_gives_the_same_catalog() {
 async fn a_password_that_was_removed_goes_with_an_export_from_where_it_still_is() {
     let (node, other) = (Node::new(), Node::new());
     for there in [&node, &other] {
-        there.put("account/alice", json!({ "password": "correct horse" })).await;
+        there
+            .put("accounts/alice", json!({ "password": "correct horse" }))
+            .await;
     }
-    node.put("account/alice", json!({ "password": null })).await;
+    node.put("accounts/alice", json!({ "password": null })).await;
     let whole = get(&node, "export?with_credentials=true").await;
     assert_eq!(post(&other, "apply", &whole).await.status, 200);
-    assert_eq!(get(&other, "account/alice").await["spec"]["password_set"], false);
+    assert_eq!(get(&other, "accounts/alice").await["spec"]["password_set"], false);
 }
 
 #[tokio::test]
@@ -324,11 +326,11 @@ async fn a_password_hash_is_taken_over_from_owners_only_and_at_a_bounded_cost() 
     let hash = crate::auth::hash_password("correct horse").unwrap().0;
     let token = administrator(&node, "otto", "operator").await;
     let body = spec(&json!({ "password_hash": hash }));
-    let request = http::Request::put("/api/v1/account/a").header("authorization", format!("Bearer {token}"));
+    let request = http::Request::put("/api/v1/accounts/a").header("authorization", format!("Bearer {token}"));
     let origin = Origin::Remote("192.0.2.9:50000".parse().unwrap());
     let refused = node.send(request.body(body.clone()).unwrap(), Some(origin)).await;
     problem(&refused, 403, "forbidden", "only an owner");
-    let put = async |body: &str| node.ask("PUT", "/api/v1/account/a", &[], body).await;
+    let put = async |body: &str| node.ask("PUT", "/api/v1/accounts/a", &[], body).await;
     assert_eq!(put(&body).await.status, 200);
     let costly = hash.replace("m=19456", "m=99999999");
     for bad in ["x", "", "$argon2id$v=19$m=8,t=1,p=1$", &costly] {
@@ -357,27 +359,27 @@ const DSA_KEY: &str = "ssh-dss \
 async fn a_dsa_key_comes_along_with_a_service_that_takes_it_and_hinders_no_change_once_none_does() {
     let service = |legacy_dsa: bool| json!({ "port": 22, "host_keys": ["main"], "ssh": { "legacy_dsa": legacy_dsa } });
     let node = Node::new();
-    node.put("host-key/main", json!({})).await;
-    node.put("service/sftp", service(true)).await;
-    node.put("account/alice", json!({ "keys": [DSA_KEY] })).await;
+    node.put("host-keys/main", json!({})).await;
+    node.put("services/sftp", service(true)).await;
+    node.put("accounts/alice", json!({ "keys": [DSA_KEY] })).await;
     let whole = get(&node, "export?with_credentials=true").await;
     let elsewhere = post(&Node::new(), "apply", &whole).await;
     assert_eq!(elsewhere.status, 200, "{}", elsewhere.text);
 
-    node.put("service/sftp", service(false)).await;
+    node.put("services/sftp", service(false)).await;
     let off = spec(&json!({ "enabled": false }));
-    let disabled = node.ask("PATCH", "/api/v1/account/alice", &[], &off).await;
+    let disabled = node.ask("PATCH", "/api/v1/accounts/alice", &[], &off).await;
     assert_eq!(disabled.status, 200, "{}", disabled.text);
     let alice = node.cluster.view().accounts.get("alice").unwrap();
     assert_eq!((alice.spec.enabled, alice.spec.keys.len()), (false, 1));
     let new = spec(&json!({ "keys": [DSA_KEY] }));
-    let refused = node.ask("PUT", "/api/v1/account/bob", &[], &new).await;
+    let refused = node.ask("PUT", "/api/v1/accounts/bob", &[], &new).await;
     problem(&refused, 422, "invalid", "legacy_dsa");
 }
 
 /// Makes the host key `main` with a certificate that ends in a minute; gives what was put.
 async fn certified(node: &Node) -> Value {
-    node.put("host-key/main", json!({})).await;
+    node.put("host-keys/main", json!({})).await;
     let public = node.cluster.view().host_keys.get("main").unwrap().spec.public.clone();
     let public = PublicKey::from_openssh(&public).unwrap().key_data().clone();
     let seconds = node.clock.now().0 as u64 / 1000;
@@ -387,7 +389,7 @@ async fn certified(node: &Node) -> Value {
     let authority = PrivateKey::random(&mut safe_rng(), Algorithm::Ed25519).unwrap();
     let certificate = builder.sign(&authority).unwrap().to_openssh().unwrap();
     let certified = json!({ "certificate": certificate });
-    node.put("host-key/main", certified.clone()).await;
+    node.put("host-keys/main", certified.clone()).await;
     certified
 }
 
@@ -401,7 +403,7 @@ async fn an_export_can_be_applied_again_though_a_host_certificate_in_it_has_ende
         let again = post(&node, "apply", &whole).await;
         assert_eq!(again.status, 200, "{asked}: {}", again.text);
     }
-    let other = node.ask("PUT", "/api/v1/host-key/other", &[], &spec(&certified)).await;
+    let other = node.ask("PUT", "/api/v1/host-keys/other", &[], &spec(&certified)).await;
     problem(&other, 422, "invalid", "another key");
 }
 
@@ -412,7 +414,7 @@ async fn an_export_without_credentials_leaves_each_host_certificate_where_its_ke
     certified(&other).await;
     let plain = get(&node, "export").await;
     assert!(!plain["objects"].to_string().contains("cert-v01"), "{plain}");
-    let left = plain["left_out"].to_string();
+    let left = plain["omitted"].to_string();
     assert!(left.contains("certificate: it vouches for this pair alone"), "{left}");
 
     let main = |node: &Node| node.cluster.view().host_keys.get("main").map(|key| key.spec.clone());
@@ -431,7 +433,7 @@ async fn an_export_without_credentials_leaves_each_host_certificate_where_its_ke
 
     let none = spec(&json!({ "certificate": null }));
     for (there, method) in [(&node, "PUT"), (&other, "PATCH")] {
-        let taken_away = there.ask(method, "/api/v1/host-key/main", &[], &none).await;
+        let taken_away = there.ask(method, "/api/v1/host-keys/main", &[], &none).await;
         assert_eq!(taken_away.status, 200, "{method}: {}", taken_away.text);
         assert_eq!(main(there).unwrap().certificate, None, "{method}");
     }
@@ -455,7 +457,7 @@ async fn a_host_key_whose_private_key_is_put_once_more_keeps_its_certificate() {
     let whole = get(&node, "export?with_credentials=true").await;
     let mut objects = whole["objects"].as_array().unwrap().iter();
     let main = objects.find(|object| object["kind"] == "host-key").unwrap();
-    node.put("host-key/main", json!({ "private": main["spec"]["private"] }))
+    node.put("host-keys/main", json!({ "private": main["spec"]["private"] }))
         .await;
     assert!(before.is_some());
     assert_eq!(certificate(), before);
@@ -469,16 +471,16 @@ async fn an_old_export_is_applied_elsewhere_though_much_in_it_has_ended_and_coul
     let authority = json!({
         "kind": "tls-client",
         "certificates": [pem::write("CERTIFICATE", testing::anchor(&partners).der())],
-        "revocation_lists": [pem::write("X509 CRL", testing::revoking(&partners, 1, &[7]).der())],
+        "crls": [pem::write("X509 CRL", testing::revoking(&partners, 1, &[7]).der())],
     });
-    node.put("authority/partners", authority.clone()).await;
+    node.put("authorities/partners", authority.clone()).await;
     let whole = get(&node, "export?with_credentials=true").await;
 
     let other = Node::new();
     // In 2100.
     other.clock.set(UnixMillis(4_102_444_800_000));
     let anew = other
-        .ask("PUT", "/api/v1/authority/partners", &[], &spec(&authority))
+        .ask("PUT", "/api/v1/authorities/partners", &[], &spec(&authority))
         .await;
     problem(&anew, 422, "invalid", "has expired");
     let applied = post(&other, "apply", &whole).await;

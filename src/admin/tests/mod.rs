@@ -49,11 +49,11 @@ fn problem(answer: &Answer, status: u16, word: &str, part: &str) {
 
 /// An administrator with a token, besides an owner who is always there; gives the token.
 async fn administrator(node: &Node, name: &str, role: &str) -> String {
-    node.put("administrator/first", json!({ "role": "owner" })).await;
-    node.put(&format!("administrator/{name}"), json!({ "role": role }))
+    node.put("administrators/first", json!({ "role": "owner" })).await;
+    node.put(&format!("administrators/{name}"), json!({ "role": role }))
         .await;
     let answer = node
-        .put(&format!("api-token/{name}"), json!({ "administrator": name }))
+        .put(&format!("api-tokens/{name}"), json!({ "administrator": name }))
         .await;
     answer.body["secrets"][0]["secret"].as_str().unwrap().to_owned()
 }

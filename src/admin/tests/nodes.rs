@@ -20,18 +20,20 @@ fn session(node: &Node, id: u128) -> Registered {
 async fn sessions_of_all_nodes_are_listed_and_closed_and_silent_nodes_are_named() {
     let node = Node::new();
     let first = session(&node, 1);
-    let list = node.ask("GET", "/api/v1/session", &[], "").await;
+    let list = node.ask("GET", "/api/v1/sessions", &[], "").await;
     assert_eq!(list.body["sessions"][0]["node"], "node-1");
     assert_eq!(list.body["sessions"][0]["credential"], "password");
     assert_eq!(list.body["unreachable"][0]["node"], "node-2");
     for (asked, silent) in [("node-1", json!([])), ("node-2", list.body["unreachable"].clone())] {
-        let one = node.ask("GET", &format!("/api/v1/session?node={asked}"), &[], "").await;
+        let one = node
+            .ask("GET", &format!("/api/v1/sessions?node={asked}"), &[], "")
+            .await;
         assert_eq!(one.body["unreachable"], silent, "{asked}");
     }
-    let other = node.ask("GET", "/api/v1/session?account=bob", &[], "").await;
+    let other = node.ask("GET", "/api/v1/sessions?account=bob", &[], "").await;
     assert_eq!(other.body["sessions"], json!([]));
     let close = async |id: u128| {
-        node.ask("POST", &format!("/api/v1/session/{id:032x}/close"), &[], "")
+        node.ask("POST", &format!("/api/v1/sessions/{id:032x}/close"), &[], "")
             .await
     };
     let silent = close(2).await;
@@ -45,7 +47,7 @@ async fn sessions_of_all_nodes_are_listed_and_closed_and_silent_nodes_are_named(
         peers.insert(NodeId(2), here);
     }
     problem(&close(2).await, 404, "not-found", "no node has a session");
-    let malformed = node.ask("POST", "/api/v1/session/x/close", &[], "").await;
+    let malformed = node.ask("POST", "/api/v1/sessions/x/close", &[], "").await;
     problem(&malformed, 400, "malformed", "32 hexadecimal digits");
 }
 
@@ -75,7 +77,7 @@ async fn a_wait_tells_of_each_member_what_it_has_enforced() {
         assert_eq!(answer.status, 200, "{}", answer.text);
         answer.body["enforced"].clone()
     };
-    let wait = async || put("account/alice", 1).await;
+    let wait = async || put("accounts/alice", 1).await;
     let enforced = wait().await;
     assert_eq!(enforced["node-1"], json!({ "state": "enforced" }));
     assert_eq!(
@@ -90,7 +92,7 @@ async fn a_wait_tells_of_each_member_what_it_has_enforced() {
         failures: vec!["service `sftp`: port 22 is in use".to_owned()],
         advice: Some("clock: it is ahead".to_owned()),
     };
-    let failed = put("host-key/main", 1).await;
+    let failed = put("host-keys/main", 1).await;
     assert_eq!(failed["node-1"]["state"], "failed");
     assert_eq!(failed["node-1"]["reason"], "service `sftp`: port 22 is in use");
     // An account has nothing to do with the port.
@@ -107,13 +109,13 @@ async fn a_wait_tells_of_each_member_what_it_has_enforced() {
         tokio::time::sleep(std::time::Duration::from_millis(300)).await;
         report.lock().unwrap().revision = 100;
     });
-    assert_eq!(put("account/alice", 60).await["node-1"]["state"], "enforced");
+    assert_eq!(put("accounts/alice", 60).await["node-1"]["state"], "enforced");
 }
 
 #[tokio::test]
 async fn nodes_are_listed_removed_and_what_was_sealed_is_sealed_anew() {
     let node = Node::new();
-    node.put("host-key/main", json!({})).await;
+    node.put("host-keys/main", json!({})).await;
     let sealed = || {
         node.cluster
             .view()
@@ -121,40 +123,36 @@ async fn nodes_are_listed_removed_and_what_was_sealed_is_sealed_anew() {
             .get("main")
             .unwrap()
             .spec
-            .sealed_private
+            .private
+            .sealed
             .clone()
     };
     assert_eq!(sealed()[..4], [0, 0, 0, 1]);
-    let list = node.ask("GET", "/api/v1/node", &[], "").await;
+    let list = node.ask("GET", "/api/v1/nodes", &[], "").await;
     assert_eq!(list.body["nodes"][1]["name"], "node-2");
     assert_eq!(list.body["nodes"][1]["fingerprint"], "ab".repeat(32));
     for unknown in ["9", "node-9", "99999999999999999999"] {
-        let refused = node.ask("DELETE", &format!("/api/v1/node/{unknown}"), &[], "").await;
+        let refused = node.ask("DELETE", &format!("/api/v1/nodes/{unknown}"), &[], "").await;
         problem(
             &refused,
             404,
             "not-found",
             "known are 1 (node-1), 2 (node-2), 7 (node-7)",
         );
-        let refused = node.ask("POST", &format!("/api/v1/node/{unknown}/lead"), &[], "").await;
+        let refused = node
+            .ask("POST", &format!("/api/v1/nodes/{unknown}/transfer-leader"), &[], "")
+            .await;
         problem(&refused, 404, "not-found", "known are");
     }
-    let removed = node.ask("DELETE", "/api/v1/node/node-2", &[], "").await;
-    assert_eq!(removed.body["resealed"], json!({ "main": "resealed" }));
+    let removed = node.ask("DELETE", "/api/v1/nodes/node-2", &[], "").await;
+    assert_eq!(removed.body["resealed"], json!({ "host-key/main": "resealed" }));
     assert_eq!(sealed()[..4], [0, 0, 0, 2]);
-    let lead = node.ask("POST", "/api/v1/node/1/lead", &[], "").await;
+    let lead = node.ask("POST", "/api/v1/nodes/1/transfer-leader", &[], "").await;
     problem(&lead, 503, "node-operation-failed", "not up to date");
-    let token = node
-        .ask("POST", "/api/v1/join-token", &[], "{\"valid_seconds\": 60}")
-        .await;
+    let token = node.ask("POST", "/api/v1/join-tokens", &[], "{\"ttl\": \"1m\"}").await;
     assert_eq!(token.body["token"], "argosy-join-60");
-    assert_eq!(
-        node.ask("POST", "/api/v1/join-token", &[], "").await.body["valid_seconds"],
-        3600
-    );
-    let long = node
-        .ask("POST", "/api/v1/join-token", &[], "{\"valid_seconds\": 0}")
-        .await;
+    assert_eq!(node.ask("POST", "/api/v1/join-tokens", &[], "").await.body["ttl"], "1h");
+    let long = node.ask("POST", "/api/v1/join-tokens", &[], "{\"ttl\": 0}").await;
     problem(&long, 422, "invalid", "from 1 to");
 }
 
@@ -184,17 +182,22 @@ async fn health_and_metrics_answer_without_a_token() {
 #[tokio::test]
 async fn a_removal_goes_on_where_it_stopped_but_not_through_the_node_itself() {
     let node = Node::new();
-    node.put("host-key/main", json!({})).await;
+    node.put("host-keys/main", json!({})).await;
     for own in ["1", "node-1"] {
-        let refused = node.ask("DELETE", &format!("/api/v1/node/{own}"), &[], "").await;
+        let refused = node.ask("DELETE", &format!("/api/v1/nodes/{own}"), &[], "").await;
         problem(&refused, 422, "invalid", "ask another member");
     }
     // What the cluster still knows by name, though it is no member.
-    let half = node.ask("DELETE", "/api/v1/node/node-7", &[], "").await;
-    assert_eq!(half.body["resealed"], json!({ "main": "resealed" }), "{}", half.text);
+    let half = node.ask("DELETE", "/api/v1/nodes/node-7", &[], "").await;
+    assert_eq!(
+        half.body["resealed"],
+        json!({ "host-key/main": "resealed" }),
+        "{}",
+        half.text
+    );
     node.cluster.deposed.store(true, Ordering::SeqCst);
-    let blind = node.ask("DELETE", "/api/v1/node/2", &[], "").await;
-    let told = blind.body["resealed"]["main"].as_str().unwrap();
+    let blind = node.ask("DELETE", "/api/v1/nodes/2", &[], "").await;
+    let told = blind.body["resealed"]["host-key/main"].as_str().unwrap();
     assert!(told.starts_with("failed: it cannot be confirmed"), "{told}");
 }
 
@@ -212,7 +215,7 @@ async fn a_removal_is_told_in_its_event_though_who_asked_for_it_has_hung_up() {
         })
     };
     let held = node.cluster.removing.lock().await;
-    let mut asked = Box::pin(node.ask("DELETE", "/api/v1/node/node-2", &[], ""));
+    let mut asked = Box::pin(node.ask("DELETE", "/api/v1/nodes/node-2", &[], ""));
     while node.cluster.status().members.len() == 2 {
         assert!(asked.as_mut().now_or_never().is_none());
         tokio::task::yield_now().await;

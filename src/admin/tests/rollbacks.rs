@@ -12,15 +12,16 @@ async fn post(node: &Node, path: &str, body: &Value) -> Answer {
 #[tokio::test]
 async fn a_rollback_whose_past_is_forgotten_while_it_is_read_is_refused_and_not_made_in_part() {
     let node = Node::new();
-    for sessions_max in 1..=4 {
-        node.put("account/alice", json!({ "sessions_max": sessions_max })).await;
+    for max_sessions in 1..=4 {
+        node.put("accounts/alice", json!({ "max_sessions": max_sessions }))
+            .await;
     }
     // The oldest revision is found to be kept; then newer ones take the place of three.
     node.cluster.forgotten.store(3, Ordering::SeqCst);
     let back = post(&node, "rollback", &json!({ "revision": 2 })).await;
     problem(&back, 410, "gone", "the oldest that is kept is 4");
     let alice = node.cluster.view().accounts.get("alice").unwrap();
-    assert_eq!(alice.spec.sessions_max, Some(4));
+    assert_eq!(alice.spec.max_sessions, Some(4));
 }
 
 fn service(policy: &str) -> Value {
@@ -40,9 +41,9 @@ async fn a_host_key_and_the_policy_that_it_suits_are_exchanged_by_one_change_and
     let node = Node::new();
     let key = json!({ "algorithm": "ed25519" });
     for (algorithm, policy, path, alone) in [
-        ("ecdsa-nistp256", "fips-names", "host-key/main", &key),
-        ("ed25519", "standard", "service/sftp", &service("fips-names")),
-        ("ecdsa-nistp256", "fips-names", "host-key/main", &key),
+        ("ecdsa-nistp256", "fips-names", "host-keys/main", &key),
+        ("ed25519", "standard", "services/sftp", &service("fips-names")),
+        ("ecdsa-nistp256", "fips-names", "host-keys/main", &key),
     ] {
         let made = post(&node, "apply", &both(algorithm, policy)).await;
         assert_eq!(made.status, 200, "{algorithm}: {}", made.text);
@@ -52,7 +53,7 @@ async fn a_host_key_and_the_policy_that_it_suits_are_exchanged_by_one_change_and
     }
     let mut by_list = service("standard");
     by_list["ssh"] = json!({ "host_key_algorithms": ["rsa-sha2-512"] });
-    let refused = node.ask("PUT", "/api/v1/service/sftp", &[], &spec(&by_list)).await;
+    let refused = node.ask("PUT", "/api/v1/services/sftp", &[], &spec(&by_list)).await;
     problem(&refused, 422, "invalid", "leaves nothing to show");
 }
 
@@ -67,8 +68,8 @@ async fn no_change_leaves_a_service_with_host_keys_that_it_may_not_show() {
     let made = post(&node, "apply", &both("ecdsa-nistp256", "fips-names")).await;
     assert_eq!(made.status, 200, "{}", made.text);
 
-    node.put("service/sftp", service("standard")).await;
-    node.put("host-key/main", json!({ "algorithm": "ed25519" })).await;
+    node.put("services/sftp", service("standard")).await;
+    node.put("host-keys/main", json!({ "algorithm": "ed25519" })).await;
     let back = json!({ "revision": made.body["revision"] });
     problem(
         &post(&node, "rollback", &back).await,

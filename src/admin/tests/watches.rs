@@ -88,14 +88,14 @@ async fn changes_are_told_as_they_come_and_from_a_revision_on() {
     let mut watch = Watch::open(&node, "", &[]).await.unwrap();
     let (begin, id, data) = watch.next().await.unwrap();
     assert_eq!((begin.as_str(), id, &data["revision"]), ("begin", Some(0), &json!(0)));
-    node.put("storage/files", json!({ "root": "/srv" })).await;
+    node.put("storages/files", json!({ "root": "/srv" })).await;
     let data = Watch::told(watch.next().await, "put", Some(1), "files");
     assert_eq!(data["object"]["spec"]["root"], "/srv");
-    node.put("account/alice", json!({ "password": "correct horse" })).await;
+    node.put("accounts/alice", json!({ "password": "correct horse" })).await;
     let data = Watch::told(watch.next().await, "put", Some(2), "alice");
     assert_eq!(data["kind"], "account");
     assert!(!data.to_string().contains("argon2"));
-    node.ask("DELETE", "/api/v1/account/alice", &[], "").await;
+    node.ask("DELETE", "/api/v1/accounts/alice", &[], "").await;
     Watch::told(watch.next().await, "delete", Some(3), "alice");
 
     let mut again = Watch::open(&node, "?from=1", &[]).await.unwrap();
@@ -124,9 +124,7 @@ async fn a_revision_is_whole_before_its_id_is_told() {
 
 /// Makes a storage without asking the node's API, which begins to remember changes when it is first asked.
 async fn storage_by_itself(node: &Node, name: &str) {
-    let fields = json!({ "root": "/srv" });
-    let mut fields = crate::admin::shapes::fields::Fields::of(fields, "spec").unwrap();
-    let storage = crate::admin::shapes::storage::build(&mut fields).unwrap();
+    let storage = Kind::Storage.deserialize_spec(json!({ "root": "/srv" })).unwrap();
     let transaction = Transaction {
         puts: vec![(Name::parse(name).unwrap(), storage)],
         ..Transaction::default()
@@ -160,7 +158,7 @@ async fn what_cannot_be_watched_is_refused() {
     let mut watch = Watch::open(&late, "?from=1", &[]).await.unwrap();
     watch.next().await.unwrap();
     Watch::told(watch.next().await, "put", Some(2), "two");
-    late.put("storage/three", json!({ "root": "/srv" })).await;
+    late.put("storages/three", json!({ "root": "/srv" })).await;
     Watch::told(watch.next().await, "put", Some(3), "three");
     let Err(answer) = Watch::open(&late, "?from=0", &[]).await else {
         panic!("forgotten changes were promised");
@@ -187,7 +185,7 @@ async fn ban_that_came_and_went(node: &Node) -> (u64, u64) {
 #[tokio::test]
 async fn who_knew_of_what_went_before_the_node_looked_is_told() {
     let node = Node::new();
-    node.put("storage/files", json!({ "root": "/srv" })).await;
+    node.put("storages/files", json!({ "root": "/srv" })).await;
     // Nothing yields in between: both are there when the changes are looked at.
     let (began, ended) = ban_that_came_and_went(&node).await;
     let mut watch = Watch::open(&node, &format!("?from={began}"), &[]).await.unwrap();
@@ -230,7 +228,7 @@ async fn a_watch_goes_on_past_bans_that_came_and_went_as_long_as_that_is_told() 
         .await
         .unwrap();
     others.next().await.unwrap();
-    node.put("storage/more", json!({ "root": "/srv" })).await;
+    node.put("storages/more", json!({ "root": "/srv" })).await;
     Watch::told(others.next().await, "put", Some(node.cluster.view().revision), "more");
 }
 
@@ -243,8 +241,8 @@ async fn a_watch_ends_when_its_token_does() {
         .await
         .unwrap();
     watch.next().await.unwrap();
-    node.ask("DELETE", "/api/v1/api-token/anna", &[], "").await;
-    node.put("storage/files", json!({ "root": "/srv" })).await;
+    node.ask("DELETE", "/api/v1/api-tokens/anna", &[], "").await;
+    node.put("storages/files", json!({ "root": "/srv" })).await;
     let (event, _, data) = watch.next().await.unwrap();
     assert_eq!(event, "end");
     assert!(data["reason"].as_str().unwrap().contains("was deleted"), "{data}");
@@ -266,7 +264,7 @@ async fn a_watch_with_much_to_tell_ends_when_its_token_does_and_not_when_all_is_
     let body = json!({ "objects": (0..all).map(of).collect::<Vec<_>>() }).to_string();
     assert_eq!(node.ask("POST", "/api/v1/apply", &[], &body).await.status, 200);
     assert_eq!(watch.next().await.unwrap().0, "put");
-    node.ask("DELETE", "/api/v1/api-token/anna", &[], "").await;
+    node.ask("DELETE", "/api/v1/api-tokens/anna", &[], "").await;
     let mut told = 1;
     loop {
         let (event, _, data) = watch.next().await.unwrap();
@@ -309,7 +307,7 @@ async fn end_of(watch: &mut Watch) -> Value {
 #[tokio::test]
 async fn a_watch_that_nobody_reads_ends_and_says_so_to_who_reads_it_late() {
     let node = impatient(Duration::from_millis(200));
-    node.put("storage/files", json!({ "root": "/srv" })).await;
+    node.put("storages/files", json!({ "root": "/srv" })).await;
     let mut watch = Watch::open(&node, "", &[]).await.unwrap();
     // Heartbeats fill its frames, and it gives its place back: read before that, it would go on for ever.
     let until = tokio::time::Instant::now() + Duration::from_secs(50);
@@ -325,7 +323,7 @@ async fn a_watch_that_nobody_reads_ends_and_says_so_to_who_reads_it_late() {
     assert!(reason.contains("nothing was read for 200ms"), "{data}");
     assert!(advice.contains("from `revision`"), "{data}");
     // From there it goes on. A busy machine may keep this reader too from reading for so long.
-    node.put("storage/more", json!({ "root": "/srv" })).await;
+    node.put("storages/more", json!({ "root": "/srv" })).await;
     let mut from = data["revision"].clone();
     for _ in 0..20 {
         let mut again = Watch::open(&node, &format!("?from={from}"), &[]).await.unwrap();
@@ -358,7 +356,7 @@ async fn a_watch_that_ends_names_no_revision_that_it_has_not_told() {
             "the watch that nobody reads goes on"
         );
         put += 1;
-        node.put(&format!("storage/s{put}"), json!({ "root": "/srv" })).await;
+        node.put(&format!("storages/s{put}"), json!({ "root": "/srv" })).await;
         tokio::time::sleep(2 * limits::WATCH_PAUSE).await;
     }
     let mut last = None;

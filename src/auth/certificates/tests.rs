@@ -52,7 +52,7 @@ fn view(account: Account, authority: Authority) -> View {
     view.accounts.insert(name("alice"), object("alice", account));
     view.authorities.insert(name("staff"), object("staff", authority));
     let mut service = Service::sftp(22, Vec::new());
-    service.user_authorities = vec![name("staff")];
+    service.user_authorities = vec![name("staff").into()];
     view.services.insert(name("sftp"), object("sftp", service));
     view
 }

@@ -5,7 +5,7 @@ use rcgen::{CertificateParams, SanType, SerialNumber, date_time_ymd};
 use super::*;
 use crate::auth::hash_password;
 use crate::catalog::testing::object;
-use crate::catalog::{CertificateRule, Proofs, ServiceKind, ViewSource};
+use crate::catalog::{CertificateRule, RequiredAuth, ServiceKind, ViewSource};
 use crate::clock::Clock;
 use crate::x509::testing::{Issuer, Made, anchor, issued, issuer, issuer_below, revoking, revoking_until, signed_anew};
 use crate::x509::{RevocationList, name};
@@ -30,7 +30,7 @@ fn view(mode: ClientCertificates, authority: Authority) -> View {
     let mut view = View::default();
     let mut service = Service::ftp(ServiceKind::Ftps, 21);
     service.tls.client_certificates = mode;
-    service.tls.authorities = vec![named("partners"), named("gone")];
+    service.tls.authorities = vec![named("partners").into(), named("gone").into()];
     view.services.insert(named("ftps"), object("ftps", service));
     view.authorities
         .insert(named("partners"), object("partners", authority));
@@ -318,14 +318,14 @@ fn a_shown_certificate_lets_in_the_claimed_account_alone() {
             "by password alone",
             &alice,
             "alice",
-            |account| account.proofs = Proofs::Password,
+            |account| account.required_auth = RequiredAuth::Password,
             Err("signs in by password"),
         ),
         (
             "the half of it",
             &alice,
             "alice",
-            |account| account.proofs = Proofs::PasswordAndKey,
+            |account| account.required_auth = RequiredAuth::PasswordAndKey,
             Ok("alice"),
         ),
         (
@@ -356,7 +356,7 @@ fn who_resumes_a_session_waits_for_a_new_revocation_list_like_everybody() {
         certificates: vec![CertificateRule::Subject("CN=alice".to_owned())],
         ..Account::default()
     };
-    for (what, issuer, due, takes_stale_lists, expected) in [
+    for (what, issuer, due, allow_stale_crl, expected) in [
         ("fresh", &ours, 2031, false, None),
         ("late", &ours, 2029, false, Some("older than it promised")),
         ("late, and may be", &ours, 2029, true, None),
@@ -364,7 +364,7 @@ fn who_resumes_a_session_waits_for_a_new_revocation_list_like_everybody() {
     ] {
         let lists = vec![revoking_until(issuer, 1, &[], due)];
         let mut authority = Authority::tls_client(vec![anchor(&ours), anchor(&others)], lists);
-        authority.takes_stale_lists = takes_stale_lists;
+        authority.allow_stale_crl = allow_stale_crl;
         let mut view = view(ClientCertificates::Required, authority);
         view.accounts.insert(named("alice"), object("alice", account.clone()));
         check(asked(view, &alice, "alice").map(drop), expected, what);

@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
-use std::time::Duration;
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -165,7 +164,7 @@ impl Default for Ledger {
 impl Ledger {
     /// Takes in the report of the node `from`; gives the sums.
     pub fn enter(&self, from: u64, report: &FailureReport, settings: &Settings, now: Instant) -> Totals {
-        let memory = Duration::from_secs(settings.login_memory_seconds.into());
+        let memory = settings.failure_window.0;
         let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
         let mut sum = |whose: Whose, failures: u32, settled: u32| {
             let mut told = table.remove(&whose).unwrap_or_default();
@@ -246,7 +245,7 @@ impl Ledger {
         let (index, settings) = (self.bans.of(view), view.settings());
         let throttle = &settings.throttle;
         let over = |total: u32, limit: u32| limit > 0 && total >= limit;
-        let until = Some(UnixMillis(now.0.saturating_add(i64::from(throttle.ban_seconds) * 1000)));
+        let until = Some(UnixMillis(now.0.saturating_add(throttle.ban_duration.signed_millis())));
         let ban = |target, reason| Ban {
             target,
             reason,
@@ -263,14 +262,15 @@ impl Ledger {
             due.push((name, ban(BanTarget::Network(network), reason)));
         }
         if let Some(told) = &report.account
-            && over(totals.account, throttle.failures_per_account_max)
+            && over(totals.account, throttle.max_failures_per_account)
             && let Some(account) = view.account(&told.whose)
             && index.account(&told.whose, now).is_none()
             && let Some(name) = account_ban_name(&account.name)
         {
             let reason = format!(
                 "{} failed logins within {} s",
-                totals.account, settings.login_memory_seconds
+                totals.account,
+                settings.failure_window.0.as_secs()
             );
             due.push((name, ban(BanTarget::Account(account.name.clone()), reason)));
         }
@@ -282,7 +282,7 @@ impl Ledger {
 /// next wider one has too, its next failure from elsewhere shows it.
 fn network_over(from: IpAddr, totals: &Totals, settings: &Settings) -> Option<(Name, IpNet, String)> {
     let over = |total: u32, limit: u32| limit > 0 && total >= limit;
-    if over(totals.address, settings.throttle.failures_per_address_max) {
+    if over(totals.address, settings.throttle.max_failures_per_address) {
         let Whose::Address(address) = Whose::address(from) else {
             return None;
         };
@@ -293,7 +293,7 @@ fn network_over(from: IpAddr, totals: &Totals, settings: &Settings) -> Option<(N
         };
         let network = IpNet::new(address, bits).ok()?;
         let name = Name::parse(&format!("auto-address-{address}")).ok()?;
-        let (failures, seconds) = (totals.address, settings.login_memory_seconds);
+        let (failures, seconds) = (totals.address, settings.failure_window.0.as_secs());
         return Some((name, network, format!("{failures} failed logins within {seconds} s")));
     }
     let mut wider = totals.wider.iter();

@@ -184,7 +184,7 @@ impl Throttle {
             return None;
         }
         let over = |failures: u32, limit: u32| limit > 0 && failures >= standing.share(limit);
-        if over(address, throttle.failures_per_address_max) {
+        if over(address, throttle.max_failures_per_address) {
             let text = format!("{address} failed logins from {from}, and no leader to count: this node's share");
             return Some(KeptOut::AtOnce(text));
         }
@@ -196,7 +196,7 @@ impl Throttle {
             let text = format!("{failures} failed logins from {network}, and no leader to count: this node's share");
             return Some(KeptOut::AtOnce(text));
         }
-        if over(account, throttle.failures_per_account_max) && !self.is_known(claimed, from) {
+        if over(account, throttle.max_failures_per_account) && !self.is_known(claimed, from) {
             let text = format!("{account} failed logins to the account, and no leader to count: this node's share");
             return Some(KeptOut::AfterTheProof(text));
         }
@@ -273,7 +273,7 @@ impl Throttle {
         let Some(own) = Wider::within(from, &settings, at) else {
             return Vec::new();
         };
-        let most = self.leader.standing().share(settings.throttle.failures_per_address_max);
+        let most = self.leader.standing().share(settings.throttle.max_failures_per_address);
         if self.failures.everywhere(&Whose::Wider(own), &settings, now) >= most {
             return Vec::new();
         }
@@ -323,7 +323,7 @@ impl Throttle {
         let Whose::Address(network) = Whose::address(from) else {
             return false;
         };
-        let memory = Duration::from_secs((self.views)().settings().login_memory_seconds.into());
+        let memory = (self.views)().settings().failure_window.0;
         let whose = (claimed.to_owned(), network);
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         let forgave = known.get(&whose).map(|known| known.forgave);
@@ -357,7 +357,7 @@ fn is_allowed(settings: &Settings, from: IpAddr) -> bool {
 fn claim(view: &View, claimed: &str, from: IpAddr) -> Whose {
     let from = from.to_canonical();
     let is_open = view.account(claimed).is_none_or(|account| {
-        let sources = &account.spec.sources;
+        let sources = &account.spec.allowed_networks;
         sources.is_empty() || sources.iter().any(|network| network.contains(&from))
     });
     if is_open {

@@ -47,13 +47,13 @@ impl Leader for Member {
 fn cluster(per_address: u32, per_account: u32) -> (Arc<Cluster>, Vec<Throttle>) {
     let mut view = View::default();
     let mut settings = Settings::default();
-    settings.throttle.failures_per_address_max = per_address;
-    settings.throttle.failures_per_account_max = per_account;
+    settings.throttle.max_failures_per_address = per_address;
+    settings.throttle.max_failures_per_account = per_account;
     settings.throttle.allow = vec!["203.0.113.0/24".parse().unwrap(), "2001:db8:1:ee::/64".parse().unwrap()];
     let put = |view: &mut View, name: &str, sources: Vec<ipnet::IpNet>| {
         let account = Account {
             enabled: true,
-            sources,
+            allowed_networks: sources.into_iter().map(Into::into).collect(),
             ..Account::default()
         };
         view.accounts.insert(Name::parse(name).unwrap(), object(name, account));
@@ -471,7 +471,7 @@ fn the_ledger_adds_up_nodes_keeps_to_the_memory_and_bears_reports_that_overtake(
         wider: Vec::new(),
         started_anew,
     };
-    let memory = Duration::from_secs(settings.login_memory_seconds.into());
+    let memory = settings.failure_window.0;
     for (node, life, failures, anew, after, expected) in [
         (1, 7, 3, false, 0, 3),
         (2, 7, 2, false, 0, 5),

@@ -52,19 +52,21 @@ impl Wider {
         let mut known = WIDER_NETWORKS.iter();
         let times = known.find(|(bits, _)| *bits == self.network.prefix_len());
         let times = times.map_or(0, |(_, times)| *times);
-        settings.throttle.failures_per_address_max.saturating_mul(times)
+        settings.throttle.max_failures_per_address.saturating_mul(times)
     }
 }
 
 /// How long a span is: no longer than a ban lasts, so that within one no address comes back from its ban to add more.
 pub(super) fn span_seconds(settings: &Settings) -> u32 {
-    settings.throttle.ban_seconds.min(settings.login_memory_seconds).max(1)
+    let span = settings.throttle.ban_duration.min(settings.failure_window);
+    u32::try_from(span.0.as_secs()).unwrap_or(u32::MAX).max(1)
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+    use crate::units::TimeSpan;
 
     #[test]
     fn an_ipv6_address_counts_for_the_networks_around_it_and_an_ipv4_one_for_none() {
@@ -93,10 +95,10 @@ mod tests {
     fn a_span_is_no_longer_than_a_ban_or_the_memory() {
         for (ban, memory, expected) in [(900, 900, 900), (60, 900, 60), (900, 30, 30), (0, 900, 1)] {
             let mut settings = Settings {
-                login_memory_seconds: memory,
+                failure_window: TimeSpan::secs(memory),
                 ..Settings::default()
             };
-            settings.throttle.ban_seconds = ban;
+            settings.throttle.ban_duration = TimeSpan::secs(ban);
             assert_eq!(span_seconds(&settings), expected, "{ban} s, {memory} s");
         }
     }

@@ -1,8 +1,9 @@
 //! Servers that are down, break off or refuse, and what the client makes of it.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixListener;
@@ -49,7 +50,7 @@ impl Servers {
                 let length = stream.read(&mut head).await.unwrap();
                 let head = String::from_utf8_lossy(&head[..length]).into_owned();
                 let id = head.lines().find_map(|line| line.strip_prefix("idempotency-key: "));
-                asked.lock().unwrap().push((number, id.unwrap_or("-").to_owned()));
+                asked.lock().push((number, id.unwrap_or("-").to_owned()));
                 if let Answer::With(status, body) = &answers[turn.min(answers.len() - 1)] {
                     let body = body.to_string();
                     let text = format!("HTTP/1.1 {status} x\r\ncontent-length: {}\r\n\r\n{body}", body.len());
@@ -61,15 +62,15 @@ impl Servers {
 
     /// Asks servers 1 and 2 for a change, with a request id or without.
     async fn change(&self, id: Option<&str>) -> Result<Reply, CliError> {
-        let places = vec![Place::Socket(self.path(1)), Place::Socket(self.path(2))];
+        let endpoints = vec![Endpoint::Socket(self.path(1)), Endpoint::Socket(self.path(2))];
         let headers: Vec<_> = id.map(|id| (REQUEST_ID, id.to_owned())).into_iter().collect();
-        let mut client = Client::new(places, None);
+        let mut client = Client::new(endpoints, None);
         client.patience = self.patience;
         client.send(Method::PUT, "/x", &headers, Some(&json!({}))).await
     }
 
     fn asked(&self) -> Vec<(usize, String)> {
-        self.asked.lock().unwrap().clone()
+        self.asked.lock().clone()
     }
 }
 

@@ -10,18 +10,21 @@ async fn what_get_prints_of_an_account_makes_another_with_its_keys_and_without_i
     let spec = serde_json::json!({
         "password": "correct horse battery",
         "keys": [key],
-        "sources": ["10.0.0.0/8"],
+        "allowed_networks": ["10.0.0.0/8"],
         "home": { "storage": "files", "folder": "/alice" },
     });
-    served.node.put("account/alice", spec).await;
-    let mut copy = served.node.ask("GET", "/api/v1/account/alice", &[], "").await.body;
+    served.node.put("accounts/alice", spec).await;
+    let mut copy = served.node.ask("GET", "/api/v1/accounts/alice", &[], "").await.body;
     copy["name"] = "bob".into();
     copy["spec"]["home"]["folder"] = "/bob".into();
-    let file = served.write("bob.yaml", &serde_yaml_ng::to_string(&copy).unwrap());
+    let file = served.write("bob.yaml", &output::written(Format::Yaml, &copy).unwrap());
     served.run(&format!("apply -f {file}"), 0);
     let view = served.node.cluster.view();
     let [alice, bob] = ["alice", "bob"].map(|name| view.accounts.get(name).unwrap().spec.clone());
     assert!(alice.password.is_some() && bob.password.is_none());
-    assert_eq!((&bob.keys, &bob.sources), (&alice.keys, &alice.sources));
+    assert_eq!(
+        (&bob.keys, &bob.allowed_networks),
+        (&alice.keys, &alice.allowed_networks)
+    );
     assert_eq!(bob.home.as_ref().unwrap().folder.to_string(), "/bob");
 }

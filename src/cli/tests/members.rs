@@ -46,7 +46,7 @@ async fn several_accounts_are_disabled_in_one_change_with_all_else_as_it_was_or_
     let key = generate_host_key(HostKeyAlgorithm::Ed25519).unwrap().public;
     let key_file = served.write("alice.pub", &key);
     served.run(
-        &format!("account create alice --key-file {key_file} --source 10.0.0.0/8"),
+        &format!("account create alice --key-file {key_file} --allowed-network 10.0.0.0/8"),
         0,
     );
     served.run("account create bob", 0);

@@ -57,7 +57,7 @@ fn arguments_of_tls_are_parsed_or_refused_before_anything_is_sent() {
     check("certificate delete c", Ok(()));
     check("authority create a --kind tls-client", Err("--certificate-file"));
     check(
-        "authority create a --kind tls-client --certificate-file ca.pem --revocation-list-file ca.crl",
+        "authority create a --kind tls-client --certificate-file ca.pem --crl-file ca.crl",
         Ok(()),
     );
     check("authority create a --certificate-file ca.pem", Ok(()));
@@ -66,10 +66,10 @@ fn arguments_of_tls_are_parsed_or_refused_before_anything_is_sent() {
         Err("cannot be used with"),
     );
     check(
-        "authority set a --revocation-url https://a/b --revocation-every 60",
+        "authority set a --revocation-url https://a/b --revocation-interval 1m",
         Ok(()),
     );
-    check("authority set a --revocation-every 60", Err("--revocation-url"));
+    check("authority set a --revocation-interval 1m", Err("--revocation-url"));
     check("authority revocation-list a ca.crl", Ok(()));
     check("authority revocation-list a", Err("<FILE>"));
     check(
@@ -140,7 +140,7 @@ async fn certificates_are_made_brought_asked_for_and_shown_by_services() {
     };
     assert!(view.certificates.get("asked").unwrap().spec.requested.is_some());
     let tls = &view.services.get("ftps").unwrap().spec.tls;
-    assert_eq!((tls.certificates.len(), tls.version_min), (2, TlsVersion::V13));
+    assert_eq!((tls.certificates.len(), tls.min_version), (2, TlsVersion::V13));
     served.run("certificate set main --self-signed --name ftp.example", 0);
     assert_ne!(serial(&served.node.cluster.view()), serial(&view));
 
@@ -190,7 +190,7 @@ async fn authorities_of_clients_are_trusted_by_services_and_accounts_name_certif
     let (one, two) = (file("1.crl", &list(&partners, 1)), file("2.crl", &list(&partners, 2)));
     let foreign = file("3.crl", &list(&others, 1));
     served.run(
-        &format!("authority create partners --kind tls-client --certificate-file {both} --revocation-list-file {one}"),
+        &format!("authority create partners --kind tls-client --certificate-file {both} --crl-file {one}"),
         0,
     );
     served.run(&format!("authority revocation-list partners {two}"), 0);
@@ -198,7 +198,7 @@ async fn authorities_of_clients_are_trusted_by_services_and_accounts_name_certif
     served.run(&format!("authority revocation-list partners {foreign}"), 0);
     served.run(&format!("authority revocation-list partners {both}"), 1);
     served.run(
-        "authority set partners --revocation-url http://crl.example/ca.crl --takes-stale-lists true",
+        "authority set partners --revocation-url http://crl.example/ca.crl --allow-stale-crl true",
         0,
     );
     served.run("authority list", 0);
@@ -232,8 +232,8 @@ async fn authorities_of_clients_are_trusted_by_services_and_accounts_name_certif
 
     let view = served.node.cluster.view();
     let authority = &view.authorities.get("partners").unwrap().spec;
-    assert_eq!((authority.certificates.len(), authority.revocation_lists.len()), (2, 2));
-    assert!(authority.takes_stale_lists);
+    assert_eq!((authority.certificates.len(), authority.crls.len()), (2, 2));
+    assert!(authority.allow_stale_crl);
     assert_eq!(authority.revocation_source, None);
     let tls = &view.services.get("ftps").unwrap().spec.tls;
     assert_eq!(tls.client_certificates, ClientCertificates::Optional);

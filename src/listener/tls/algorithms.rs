@@ -59,7 +59,7 @@ pub fn versions(settings: &TlsSettings) -> Vec<&'static SupportedProtocolVersion
         (TlsVersion::V12, &rustls::version::TLS12),
         (TlsVersion::V13, &rustls::version::TLS13),
     ];
-    let within = |version: &TlsVersion| (settings.version_min..=settings.version_max).contains(version);
+    let within = |version: &TlsVersion| (settings.min_version..=settings.max_version).contains(version);
     all.into_iter()
         .filter(|(version, _)| within(version))
         .map(|(_, version)| version)
@@ -74,7 +74,7 @@ pub fn versions(settings: &TlsSettings) -> Vec<&'static SupportedProtocolVersion
 pub fn provider(settings: &TlsSettings, keys: &[KeyKind]) -> Result<Arc<CryptoProvider>, Unfit> {
     let versions = versions(settings);
     if versions.is_empty() {
-        return Err(unfit("version_min", "is newer than `version_max`; nothing is left"));
+        return Err(unfit("min_version", "is newer than `max_version`; nothing is left"));
     }
     let mut provider = aws_lc_rs::default_provider();
     if !settings.cipher_suites.is_empty() {
@@ -105,7 +105,7 @@ pub fn provider(settings: &TlsSettings, keys: &[KeyKind]) -> Result<Arc<CryptoPr
         provider.kx_groups = chosen("groups", &settings.groups, groups(), |group| group_name(*group))?;
     }
     let classic = |group: &&'static dyn SupportedKxGroup| group.usable_for_version(rustls::ProtocolVersion::TLSv1_2);
-    if settings.version_min == TlsVersion::V12 && !provider.kx_groups.iter().any(classic) {
+    if settings.min_version == TlsVersion::V12 && !provider.kx_groups.iter().any(classic) {
         return Err(unfit(
             "groups",
             "leaves nothing for TLS 1.2, which knows no post-quantum group; add `X25519`, or begin with 1.3",

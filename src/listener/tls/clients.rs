@@ -40,7 +40,7 @@ pub(super) fn verifier(
     if mode == ClientCertificates::Off {
         return Ok(WebPkiClientVerifier::no_client_auth());
     }
-    let lists = || authorities.iter().flat_map(|authority| &authority.revocation_lists);
+    let lists = || authorities.iter().flat_map(|authority| &authority.crls);
     let mut roots = RootCertStore::empty();
     for certificate in authorities.iter().flat_map(|authority| &authority.certificates) {
         if certificate.facts().is_some_and(|facts| is_taken_back(facts, lists())) {

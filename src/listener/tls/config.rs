@@ -98,12 +98,12 @@ fn trust(mode: ClientCertificates, authorities: &[&Authority]) -> [u8; 32] {
             );
             digests.extend(
                 authority
-                    .revocation_lists
+                    .crls
                     .iter()
                     .map(|one| [&b"r"[..], &sha256(one.der())].concat()),
             );
             digests.sort();
-            digests.push(vec![u8::from(authority.takes_stale_lists)]);
+            digests.push(vec![u8::from(authority.allow_stale_crl)]);
             sha256(&digests.concat()).to_vec()
         })
         .collect();

@@ -142,8 +142,8 @@ fn shake(server: &Arc<ServerConfig>, client: &Arc<ClientConfig>) -> Result<Agree
 fn settings(versions: (TlsVersion, TlsVersion), suites: &[&str], groups: &[&str]) -> TlsSettings {
     let owned = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
     TlsSettings {
-        version_min: versions.0,
-        version_max: versions.1,
+        min_version: versions.0,
+        max_version: versions.1,
         cipher_suites: owned(suites),
         groups: owned(groups),
         ..TlsSettings::default()
@@ -160,7 +160,7 @@ fn settings_that_leave_nothing_to_agree_upon_are_refused_with_the_field_and_what
     let ecdsa = "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256";
     let suite = "TLS_AES_128_GCM_SHA256";
     for (settings, keys, field, says) in [
-        (settings((NEW.0, OLD.0), &[], &[]), &[][..], "version_min", "newer than"),
+        (settings((NEW.0, OLD.0), &[], &[]), &[][..], "min_version", "newer than"),
         (
             settings(BOTH, &[suite], &[]),
             &[],
@@ -333,14 +333,14 @@ fn a_revocation_list_that_is_late_shuts_its_issuers_certificates_out_unless_it_i
             client_certificates: ClientCertificates::Required,
             ..settings(versions, &[], &[])
         };
-        for (due, takes_stale_lists, lets_in) in [(2090, false, true), (2025, false, false), (2025, true, true)] {
+        for (due, allow_stale_crl, lets_in) in [(2090, false, true), (2025, false, false), (2025, true, true)] {
             let authority = Authority {
-                takes_stale_lists,
+                allow_stale_crl,
                 ..Authority::tls_client(vec![anchor(&ours)], vec![revoking_until(&ours, 1, &[8], due)])
             };
             let server = house.node(&settings, &[&authority, &in_time], &Clock::system());
             let comes_in = |own: &Made| shake(&server, &house.client(|_| {}, Some(own)));
-            let case = format!("{versions:?}, due {due}, {takes_stale_lists}");
+            let case = format!("{versions:?}, due {due}, {allow_stale_crl}");
             assert_eq!(comes_in(&good).is_ok(), lets_in, "{case}: {:?}", comes_in(&good));
             assert!(comes_in(&bad).is_err(), "{case}: a revoked one");
             assert!(

@@ -47,7 +47,7 @@ fn a_scrape_has_a_help_line_and_a_unit_for_each_family() {
             ("certificate", Name::parse("main").unwrap(), 1_900_000_000),
             ("host_key", Name::parse("main").unwrap(), 1_800_000_000),
         ],
-        revocation_lists: &[("authority", Name::parse("main").unwrap(), 1_700_000_000)],
+        crls: &[("authority", Name::parse("main").unwrap(), 1_700_000_000)],
         storages: &[
             (Name::parse("disk").unwrap(), true),
             (Name::parse("nfs").unwrap(), false),

@@ -3,7 +3,6 @@
 //! Fetching them, and telling of it, is left to the room above.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use tokio::time::Instant;
 
@@ -35,7 +34,7 @@ impl Schedule {
 
     /// Notes a fetch that has just ended; gives whether the one before it had failed.
     pub fn fetched(&mut self, name: &Name, source: &RevocationSource, failed: bool, now: Instant) -> bool {
-        let every = Duration::from_secs(u64::from(source.every_seconds));
+        let every = source.interval.0;
         let pause = if failed { every.min(REVOCATION_RETRY) } else { every };
         let last = Last {
             source: source.clone(),
@@ -49,7 +48,10 @@ impl Schedule {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
+    use crate::units::TimeSpan;
 
     /// Where the authority publishes its lists, and the seconds between two fetches; `None`: it is gone, or the node
     /// does not lead.
@@ -77,9 +79,9 @@ mod tests {
             let (mut schedule, mut failed) = (Schedule::default(), false);
             for (second, source, then) in looks {
                 let now = begun + Duration::from_secs(*second);
-                let source = source.map(|(url, every_seconds)| RevocationSource {
+                let source = source.map(|(url, interval)| RevocationSource {
                     url: url.to_owned(),
-                    every_seconds,
+                    interval: TimeSpan::secs(interval.into()),
                 });
                 let sources = source.iter().map(|source| (name.clone(), source.clone()));
                 let due = schedule.due(sources.collect(), now);

@@ -24,7 +24,7 @@ use super::limits::{LINGERING_MAX, QUEUE_MAX};
 use super::state::{Policy, State, Tls};
 use super::status::sentence;
 use super::wire::{Line, Reply};
-use crate::catalog::{Object, Service, ServiceKind};
+use crate::catalog::{Network, Object, Service, ServiceKind};
 use crate::listener::{Accepted, Drain, Permit, contains};
 use crate::session::{CloseReason, Principal, Registered};
 use crate::x509::ClientCertificate;
@@ -119,9 +119,9 @@ pub(super) async fn serve(service: Arc<FtpService>, settings: Arc<Object<Service
 impl Connection {
     fn new(service: &Arc<FtpService>, settings: Arc<Object<Service>>, accepted: Accepted) -> Option<Self> {
         let spec = &settings.spec;
-        let networks = spec.proxy_networks_on(&service.node.name);
+        let networks = Network::to_ip_nets(spec.proxy_networks_on(&service.node.name));
         let from = accepted.stream.socket().peer_addr().ok()?;
-        let balancers = contains(networks, from.ip()).then(|| networks.into());
+        let balancers = contains(&networks, from.ip()).then(|| networks.into());
         let policy = Policy {
             tls: match (spec.kind, &service.tls) {
                 (ServiceKind::FtpsImplicit, _) => Tls::Implicit,
@@ -149,7 +149,7 @@ impl Connection {
             permit: Some(accepted.permit),
             drain: accepted.drain,
             drained_at: None,
-            grace_at: accepted.at + Duration::from_secs(spec.login_grace_seconds.into()),
+            grace_at: accepted.at + spec.login_grace.0,
             active_at: Instant::now(),
             certificate: None,
             proven: None,
@@ -205,12 +205,12 @@ impl Connection {
 
     /// When something has to be looked at even if nothing happens.
     fn look_at(&self) -> Instant {
-        let idle = self.settings.spec.idle_seconds;
+        let idle = self.settings.spec.idle.0;
         let far = Instant::now() + Duration::from_secs(3600);
         let mut at = match (&self.registered, &self.job) {
             (None, _) => self.grace_at,
             (Some(_), Some(job)) => job.look_at(),
-            (Some(_), None) if idle > 0 => self.active_at + Duration::from_secs(idle.into()),
+            (Some(_), None) if !idle.is_zero() => self.active_at + idle,
             (Some(_), None) => far,
         };
         if let Some(drained_at) = self.drained_at {
@@ -320,7 +320,7 @@ impl Connection {
             }
             return Ok(());
         }
-        let idle = Duration::from_secs(self.settings.spec.idle_seconds.into());
+        let idle = self.settings.spec.idle.0;
         if !idle.is_zero() && self.active_at + idle <= now {
             return Err(self.goodbye("the session was idle for too long").await);
         }

@@ -7,7 +7,6 @@ use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
 use http::{Method, Request, StatusCode, Version, header};
 use hyper::body::Incoming;
@@ -68,7 +67,7 @@ impl Connection {
     /// A proof was refused.
     pub(super) fn failed(&self) {
         let failures = self.failures.fetch_add(1, Ordering::Relaxed) + 1;
-        if failures >= self.settings.spec.login_attempts_max {
+        if failures >= self.settings.spec.max_login_attempts {
             self.enough.notify_one();
         }
     }
@@ -123,7 +122,7 @@ pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, ac
         }
     };
     let gauge = Arc::new(Gauge::default());
-    let grace_at = at + Duration::from_secs(settings.spec.login_grace_seconds.into());
+    let grace_at = at + settings.spec.login_grace.0;
     let connection = Arc::new(Connection {
         secure: stream.tls().is_some(),
         vfs: service.node.vfs.for_peer(peer),
@@ -142,8 +141,8 @@ pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, ac
     let answering = service_fn(move |request| handle(handler.clone(), request));
     let serving = builder.serve_connection(TokioIo::new(Counted::new(stream, gauge.clone())), answering);
     let mut serving = std::pin::pin!(serving);
-    let idle = (spec.idle_seconds > 0).then(|| Duration::from_secs(spec.idle_seconds.into()));
-    let stall = Duration::from_secs(spec.http.body_idle_seconds.into());
+    let idle = spec.idle.non_zero();
+    let stall = spec.http.body_idle.0;
     let mut watch = Watch::new(Instant::now());
     let mut ending = false;
     loop {
@@ -184,10 +183,10 @@ pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, ac
 
 fn builder(spec: &Service) -> auto::Builder<TokioExecutor> {
     let mut builder = auto::Builder::new(TokioExecutor::new());
-    let header = Duration::from_secs(spec.http.header_seconds.into());
+    let header = spec.http.header_timeout.0;
     // The answer to a ping is bytes that move: asked earlier, no peer would ever be idle or stalled. It comes once a
     // slow peer has read all that was sent before.
-    let silent = Duration::from_secs(spec.idle_seconds.max(spec.http.body_idle_seconds).into()) * 2;
+    let silent = spec.idle.max(spec.http.body_idle).0 * 2;
     // Not `pipeline_flush`: with it hyper takes in a whole body, whatever the peer reads.
     builder
         .http1()
@@ -221,8 +220,8 @@ async fn handle(connection: Arc<Connection>, request: Request<Incoming>) -> Resu
         .entry(header::REFERRER_POLICY)
         .or_insert_with(|| fixed("no-referrer"));
     headers.insert(header::SERVER, fixed("Argosy"));
-    if connection.secure && http.hsts_seconds > 0 {
-        let value = format!("max-age={}", http.hsts_seconds);
+    if connection.secure && !http.hsts.0.is_zero() {
+        let value = format!("max-age={}", http.hsts.0.as_secs());
         answer::set(&mut answer, header::STRICT_TRANSPORT_SECURITY, &value);
     }
     // A stranger may ask for many pages and take none.

@@ -62,7 +62,7 @@ impl WebSession {
         let mut id = [0; 16];
         aws_lc_rs::rand::fill(&mut id).ok()?;
         let issued = connection.service.node.clock.now();
-        let seconds = i64::from(connection.spoken().web_session_seconds);
+        let seconds = connection.spoken().web_session.signed_millis() / 1000;
         let mut session = Self {
             id: u128::from_le_bytes(id),
             account: principal.account.clone(),
@@ -326,7 +326,7 @@ fn opened<'a>(connection: &Connection, headers: &'a HeaderMap) -> Result<(WebSes
     let sealed = cookie(connection, headers).ok_or(NoSession::Nothing)?;
     let (service, node) = (&connection.service, &connection.service.node);
     let web = WebSession::open(sealed, &node.secret, &service.name).ok_or(NoSession::Over)?;
-    let seconds = connection.spoken().web_session_seconds;
+    let seconds = u32::try_from(connection.spoken().web_session.0.as_secs()).unwrap_or(u32::MAX);
     if web.is_over(seconds, node.clock.now()) || node.ended.has(web.id) {
         if let Some(live) = service.kept.find(&mark(connection, sealed)) {
             live.session().close(signed_out());

@@ -10,7 +10,7 @@ use crate::vfs::VfsError;
 pub fn text(error: &VfsError) -> String {
     match error {
         VfsError::NotFound => "No such file or directory".to_owned(),
-        VfsError::Denied(operation) => format!("Permission denied: `{}` is not granted here", operation.word()),
+        VfsError::Denied(operation) => format!("Permission denied: `{}` is not granted here", operation.as_str()),
         VfsError::IsFolder => "Is a directory".to_owned(),
         VfsError::NotFolder => "Not a directory".to_owned(),
         VfsError::Exists => "File exists".to_owned(),

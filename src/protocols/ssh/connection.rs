@@ -71,7 +71,7 @@ impl Ending {
 /// Serves one connection.
 pub(super) async fn serve(service: Arc<SshService>, ready: Arc<Ready>, accepted: Accepted) {
     let settings = ready.service();
-    let grace = accepted.at + Duration::from_secs(settings.login_grace_seconds.into());
+    let grace = accepted.at + settings.login_grace.0;
     let (orders, inbox) = mpsc::channel(ORDERS_MAX);
     let (line, flow) = (Line::new(), Flow::new(service.flow.clone()));
     let _cut = CutAtEnd(line.clone());
@@ -112,7 +112,7 @@ pub(super) async fn serve(service: Arc<SshService>, ready: Arc<Ready>, accepted:
     let mut state = State {
         line: line.clone(),
         flow,
-        idle: settings.idle_seconds,
+        idle: settings.idle.0,
         grace,
         permit: Some(permit),
         drain,
@@ -160,7 +160,7 @@ struct State {
     line: Arc<Line>,
     flow: Arc<Flow>,
     /// Seconds; 0: never.
-    idle: u32,
+    idle: Duration,
     grace: Instant,
     permit: Option<crate::listener::Permit>,
     drain: crate::listener::Drain,
@@ -181,7 +181,7 @@ impl State {
                     None => std::future::pending().await,
                 }
             };
-            let idle_at = self.line.last_active() + Duration::from_secs(self.idle.into());
+            let idle_at = self.line.last_active() + self.idle;
             // Told to end: at once when nobody signed in or nothing moves, else at the deadline.
             let quiet_at = self.line.last_active() + DRAIN_QUIET;
             let quiet_at = draining.map(|until: Instant| if signed_in { until.min(quiet_at) } else { quiet_at });
@@ -212,11 +212,11 @@ impl State {
                 () = sleep_until(self.grace), if !signed_in => {
                     return Ending::by_us(Disconnect::ByApplication, "no login in time");
                 }
-                () = sleep_until(idle_at), if signed_in && self.idle > 0 => {
+                () = sleep_until(idle_at), if signed_in && !self.idle.is_zero() => {
                     // A request that runs is no idleness.
                     if self.flow.is_busy() {
                         self.line.touch();
-                    } else if self.line.last_active() + Duration::from_secs(self.idle.into()) <= Instant::now() {
+                    } else if self.line.last_active() + self.idle <= Instant::now() {
                         return Ending::by_us(Disconnect::ByApplication, "the session was idle for too long");
                     }
                 }

@@ -210,9 +210,8 @@ fn window_min(version: &[u8]) -> u32 {
 /// russh's configuration but for what depends on host keys.
 fn config(settings: &Service) -> Config {
     // Never more than 1 GiB: so many packets under one key are safe with every cipher that can be chosen.
-    let rekey_bytes = settings.ssh.rekey_bytes.min(limits::REKEY_BYTES_MAX) as usize;
-    let seconds = |number: u32| (number > 0).then(|| Duration::from_secs(number.into()));
-    let (idle, keepalive) = (seconds(settings.idle_seconds), seconds(settings.keepalive_seconds));
+    let rekey_size = settings.ssh.rekey_size.0.min(limits::REKEY_BYTES_MAX) as usize;
+    let (idle, keepalive) = (settings.idle.non_zero(), settings.keepalive.non_zero());
     let asks_in_time = keepalive.is_some_and(|keepalive| idle.is_some_and(|idle| keepalive < idle));
     let mut config = Config::default();
     config.server_id = SshId::Standard("SSH-2.0-Argosy".into());
@@ -221,9 +220,9 @@ fn config(settings: &Service) -> Config {
     config.auth_rejection_time = Duration::ZERO;
     config.auth_rejection_time_initial = Some(Duration::ZERO);
     config.limits = Limits {
-        rekey_write_limit: rekey_bytes,
-        rekey_read_limit: rekey_bytes,
-        rekey_time_limit: Duration::from_secs(settings.ssh.rekey_seconds.into()),
+        rekey_write_limit: rekey_size,
+        rekey_read_limit: rekey_size,
+        rekey_time_limit: settings.ssh.rekey_interval.0,
     };
     // Never less than is granted later: russh ends a connection on which more than twice this, or twice what is
     // granted, comes between its own word that new keys are due and the client's.
@@ -232,7 +231,7 @@ fn config(settings: &Service) -> Config {
     config.maximum_packet_size = limits::PACKET_BYTES;
     config.event_buffer_size = limits::MESSAGES_MAX;
     // The question for the methods (`none`) counts as a try.
-    config.max_auth_attempts = settings.login_attempts_max.saturating_add(1) as usize;
+    config.max_auth_attempts = settings.max_login_attempts.saturating_add(1) as usize;
     // The exact idle time is kept by `connection`; this one also ends a write that the peer does not take. It would
     // end a long request too, but for answers to keepalives.
     config.inactivity_timeout = idle.filter(|_| asks_in_time).map(|idle| idle + Duration::from_secs(5));

@@ -26,6 +26,8 @@ use crate::events::Journal;
 use crate::listener::{Listener, Surroundings};
 use crate::path::VirtualPath;
 use crate::session::{CloseReason, Registry};
+use crate::units::ByteSize;
+use crate::units::TimeSpan;
 use crate::vfs::Vfs;
 
 struct World {
@@ -54,14 +56,14 @@ fn account(key: String) -> Account {
             expires_at: None,
         }],
         home: Some(Mount {
-            at: VirtualPath::root(),
-            storage: name("disk"),
+            path: VirtualPath::root(),
+            storage: name("disk").into(),
             folder: VirtualPath::root(),
             grants: None,
         }),
         mounts: Vec::new(),
-        sources: Vec::new(),
-        sessions_max: Some(1),
+        allowed_networks: Vec::new(),
+        max_sessions: Some(1),
         ..Account::default()
     }
 }
@@ -81,11 +83,11 @@ impl World {
         std::fs::set_permissions(&key, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
         std::fs::create_dir(folder.path().join("files")).unwrap();
         let storage = Storage {
-            root: folder.path().join("files").into_os_string().into_encoded_bytes(),
+            root: folder.path().join("files").display().to_string(),
             durability: Durability::Strict,
-            keep_interrupted: true,
-            reserve_bytes: 0,
-            ignores_case: false,
+            keep_partial_uploads: true,
+            reserve: ByteSize(0),
+            case_insensitive: false,
         };
         let mut view = View::default();
         view.storages.insert(name("disk"), object("disk", storage));
@@ -253,7 +255,7 @@ async fn a_command_and_a_shell_are_refused_with_a_text() {
 fn a_request_may_take_longer_than_a_session_may_be_idle() {
     for (idle, keepalive, cut) in [(60, 15, Some(65)), (60, 0, None), (60, 300, None), (0, 15, None)] {
         let mut service = Service::sftp(22, Vec::new());
-        (service.idle_seconds, service.keepalive_seconds) = (idle, keepalive);
+        (service.idle, service.keepalive) = (TimeSpan::secs(idle), TimeSpan::secs(keepalive));
         let cut = cut.map(Duration::from_secs);
         assert_eq!(config(&service).inactivity_timeout, cut, "{idle} {keepalive}");
     }
@@ -382,7 +384,7 @@ async fn a_stranger_who_offers_keys_without_end_does_not_fill_the_journal() {
     let world = World::with(|service| service.node.journal = journal.clone());
     world.change(|view| {
         let mut spec = view.services.get("sftp").unwrap().spec.clone();
-        spec.login_attempts_max = u32::MAX;
+        spec.max_login_attempts = u32::MAX;
         view.services.insert(name("sftp"), object("sftp", spec));
     });
     let key = Arc::new(russh::keys::load_secret_key(world.path().join("key"), None).unwrap());

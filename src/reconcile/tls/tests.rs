@@ -36,7 +36,7 @@ fn certificate(names: &[&str]) -> Certificate {
             chain: vec![x509::Certificate::read(made.der()).unwrap()],
             key: CertificateKey {
                 public: Vec::new(),
-                sealed_private: key.serialize_pem().into_bytes(),
+                private: Secret::new(key.serialize_pem().into_bytes()),
             },
         }),
         requested: None,
@@ -68,7 +68,7 @@ fn view(tls: TlsSettings, certificates: &[(&str, u64, &Certificate)]) -> View {
 
 fn settings(certificates: &[&str]) -> TlsSettings {
     TlsSettings {
-        certificates: certificates.iter().map(|text| name(text)).collect(),
+        certificates: certificates.iter().map(|text| name(text).into()).collect(),
         ..TlsSettings::default()
     }
 }
@@ -185,9 +185,9 @@ impl Partners {
     /// With TLS up to `version`; the revocation list has the number `revision` and these serial numbers.
     fn view(&self, version: TlsVersion, revision: u64, revoked: &[u64]) -> View {
         let tls = TlsSettings {
-            version_max: version,
+            max_version: version,
             client_certificates: ClientCertificates::Required,
-            authorities: vec![name("partners")],
+            authorities: vec![name("partners").into()],
             ..settings(&["a"])
         };
         let mut view = view(tls, &[("a", 1, &self.shown)]);

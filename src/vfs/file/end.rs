@@ -38,7 +38,7 @@ impl Core {
         if let Some(staged) = &self.staged {
             let asker = self.asker.anew();
             // The limit may have fallen since, and what was kept of an interrupted upload may be above it.
-            if asker.access()?.upload_bytes_max(&asker.session.service).is_some() {
+            if asker.access()?.max_upload_size(&asker.session.service).is_some() {
                 let size = self.attributes()?.size;
                 asker.may_hold(size).inspect_err(|error| staged.fail(error))?;
             }
@@ -65,8 +65,8 @@ impl Core {
             }
             let view = (self.asker.inner.view)();
             let storage = view.storages.get(&staged.storage);
-            let keep = storage.map_or(self.place.storage.spec.keep_interrupted, |storage| {
-                storage.spec.keep_interrupted
+            let keep = storage.map_or(self.place.storage.spec.keep_partial_uploads, |storage| {
+                storage.spec.keep_partial_uploads
             });
             // What goes into a folder that is not finished goes with it.
             staged.interrupt(&self.asker, keep && self.asker.unseen_at(&self.place.path).is_none());

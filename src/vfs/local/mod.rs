@@ -74,7 +74,7 @@ pub(super) struct FileState {
 
 impl Root {
     /// Opens the root. It is never made: a missing one is a file system that is not mounted.
-    pub(super) fn open(path: &[u8]) -> Result<Self, VfsError> {
+    pub(super) fn open(path: &str) -> Result<Self, VfsError> {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         match rustix::fs::openat(CWD, path, flags, Mode::empty()) {
             Ok(fd) => Ok(Self {
@@ -84,14 +84,14 @@ impl Root {
             }),
             Err(errno) => Err(VfsError::Io(format!(
                 "opening the storage's root `{}`: {errno}; is its file system mounted?",
-                String::from_utf8_lossy(path)
+                path
             ))),
         }
     }
 
     /// Opens the root if that needs no waiting, and if no look at what is in it does: the file system is one that keeps
     /// in memory what it has looked up, and asks nobody else. What is mounted beneath it is not reached through it.
-    pub(super) fn open_cached(path: &[u8]) -> Option<Self> {
+    pub(super) fn open_cached(path: &str) -> Option<Self> {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let fd = rustix::fs::openat2(CWD, path, flags, Mode::empty(), ResolveFlags::CACHED).ok()?;
         let lies = lies(&fd).filter(|lies| *lies != Lies::Elsewhere);

@@ -99,7 +99,7 @@ pub(in crate::vfs) fn at_start(inner: &Inner, storage: &Object<Storage>) -> Resu
             let steps = name.target.is_of_upload();
             // Killed between the link that published it and the removal of this name: it is a finished file.
             let published = state_at(folder, &name.to_bytes()).is_ok_and(|seen| seen.attributes.links > 1);
-            let resumable = name.target != Target::UNDER_WAY && storage.spec.keep_interrupted;
+            let resumable = name.target != Target::UNDER_WAY && storage.spec.keep_partial_uploads;
             if !published && (resumable || steps) && settle(folder, &name).is_some_and(|whole| whole > 0 || steps) {
                 let kept = StagedName {
                     kept: true,

@@ -284,7 +284,7 @@ fn copy(
             return Ok(false);
         }
         // It ends before the storage is too full.
-        check_reserve(new, place.storage.spec.reserve_bytes)?;
+        check_reserve(new, place.storage.spec.reserve.0)?;
         let step = usize::try_from(whole - done).map_or(COPY_STEP_BYTES, |rest| rest.min(COPY_STEP_BYTES));
         if by_kernel {
             match kernel_copies(asker, (old, new), done, step) {

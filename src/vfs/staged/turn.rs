@@ -59,7 +59,7 @@ pub(in crate::vfs) fn take<'a>(
     rel: &[u8],
     faults: &Faults,
 ) -> Result<Turn<'a>, VfsError> {
-    let spelled = storage.ignores_case.then(|| folded(rel));
+    let spelled = storage.case_insensitive.then(|| folded(rel));
     let rel = spelled.as_deref().unwrap_or(rel);
     for attempt in 0..TURN_ATTEMPTS_MAX {
         if attempt > 0 {

@@ -25,7 +25,7 @@ async fn a_denial_holds_for_every_spelling_where_the_storage_ignores_case() {
     let house = house();
     let alice = User::alice(&house);
     alice.download("/SECRET/a").await.unwrap();
-    house.storage(|storage| storage.ignores_case = true);
+    house.storage(|storage| storage.case_insensitive = true);
     for at in ["/secret/a", "/SECRET/a", "/Secret/A"] {
         assert_eq!(alice.download(at).await, Err(VfsError::Denied(Operation::Read)), "{at}");
     }
@@ -45,13 +45,13 @@ async fn a_storage_that_is_found_to_ignore_case_is_judged_so_and_told_until_its_
     assert_eq!(alice.vfs.unhealthy_storages(), [name("disk")]);
     let refused = alice.download("/SECRET/a").await;
     assert_eq!(refused, Err(VfsError::Denied(Operation::Read)));
-    house.storage(|storage| storage.ignores_case = true);
+    house.storage(|storage| storage.case_insensitive = true);
     assert!(alice.vfs.unhealthy_storages().is_empty());
     // A storage of the same name in another place is another one.
     let elsewhere = tempfile::tempdir().unwrap();
     house.storage(|storage| {
-        storage.ignores_case = false;
-        storage.root = elsewhere.path().as_os_str().as_encoded_bytes().to_vec();
+        storage.case_insensitive = false;
+        storage.root = elsewhere.path().display().to_string();
     });
     alice.upload("/SECRET", b"").await.unwrap();
     alice.download("/SECRET").await.unwrap();
@@ -76,7 +76,7 @@ async fn what_is_mounted_later_at_a_storages_root_is_looked_at_anew() {
 
 #[test]
 fn a_file_system_to_which_nobody_uploads_is_judged_by_its_names() {
-    for (listed, ignores_case, expected) in [
+    for (listed, case_insensitive, expected) in [
         (&["in", "Out"][..], true, Some(true)),
         (&["in", "Out"], false, Some(false)),
         // Both are there, as they can be where case counts.
@@ -85,7 +85,7 @@ fn a_file_system_to_which_nobody_uploads_is_judged_by_its_names() {
     ] {
         let names: Vec<_> = listed.iter().map(|name| name.as_bytes().to_vec()).collect();
         let is_there = |asked: &[u8]| {
-            let is_it = |name: &Vec<u8>| name == asked || ignores_case && name.eq_ignore_ascii_case(asked);
+            let is_it = |name: &Vec<u8>| name == asked || case_insensitive && name.eq_ignore_ascii_case(asked);
             names.iter().any(is_it)
         };
         assert_eq!(have_second_spellings(&names, is_there), expected, "{listed:?}");
@@ -115,7 +115,7 @@ fn names_by_which_a_file_system_may_find_another_file_are_known() {
 async fn what_memory_knows_of_a_file_is_no_way_round_the_names_that_are_refused() {
     let house = House::in_folder(tempfile::tempdir_in("/dev/shm").unwrap());
     house.put("b", b"");
-    house.storage(|storage| storage.ignores_case = true);
+    house.storage(|storage| storage.case_insensitive = true);
     let alice = User::alice(&house);
     alice.look("/b").await.unwrap();
     assert!(matches!(alice.look("/b.").await, Err(VfsError::InvalidName(_))));
@@ -130,8 +130,8 @@ async fn where_case_is_ignored_a_name_that_may_be_another_files_is_taken_only_as
     for at in ["LETTER~1.TXT", "end.", "end "] {
         house.put(at, b"there");
     }
-    for (ignores_case, refused) in [(false, false), (true, true)] {
-        house.storage(|storage| storage.ignores_case = ignores_case);
+    for (case_insensitive, refused) in [(false, false), (true, true)] {
+        house.storage(|storage| storage.case_insensitive = case_insensitive);
         for at in ["/LETTER~1.TXT", "/end.", "/end "] {
             assert_eq!(alice.download(at).await.unwrap(), b"there", "{at}");
         }
@@ -156,7 +156,7 @@ async fn a_mount_hides_what_the_disk_has_under_its_name_in_any_spelling() {
     let mut spec = account("/alice");
     spec.mounts = vec![mount("/box", "/pool", Some(vec![grant("/box", &Operation::ALL)]))];
     house.account("alice", spec);
-    house.storage(|storage| storage.ignores_case = true);
+    house.storage(|storage| storage.case_insensitive = true);
     let alice = User::alice(&house);
     let names: Vec<_> = alice.names("/").await.into_iter().map(|(name, _)| name).collect();
     assert_eq!(names, ["b", "box"]);
@@ -169,11 +169,11 @@ async fn a_mount_hides_what_the_disk_has_under_its_name_in_any_spelling() {
 async fn two_spellings_are_one_place_to_locks_where_case_is_ignored() {
     let house = house();
     let alice = User::alice(&house);
-    for ignores_case in [false, true] {
-        house.storage(|storage| storage.ignores_case = ignores_case);
+    for case_insensitive in [false, true] {
+        house.storage(|storage| storage.case_insensitive = case_insensitive);
         let (one, other) = (path("/Report"), path("/rePORT"));
         let one = alice.vfs.location(&alice.session, &one, false).await.unwrap();
         let other = alice.vfs.location(&alice.session, &other, false).await.unwrap();
-        assert_eq!(one == other, ignores_case);
+        assert_eq!(one == other, case_insensitive);
     }
 }

@@ -339,7 +339,7 @@ async fn a_copy_crosses_storages() {
     house.second_storage("second", other.path());
     let mut spec = account("/alice");
     let mut far = mount("/far", "/", Some(vec![grant("/far", &[Write])]));
-    far.storage = name("second");
+    far.storage = name("second").into();
     spec.mounts = vec![far];
     house.account("alice", spec);
     let alice = User::alice(&house);

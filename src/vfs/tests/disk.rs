@@ -11,6 +11,7 @@ use super::house::{House, User, name, path, reading, resuming, writing};
 use crate::catalog::{Durability, ViewSource};
 use crate::clock::Clock;
 use crate::events::Journal;
+use crate::units::ByteSize;
 use crate::vfs::limits::{READ_INLINE_BYTES_MAX, WRITE_BYTES_MAX};
 use crate::vfs::local::{FaultPoint, Faults};
 use crate::vfs::{AttributeChange, Vfs, VfsError};
@@ -229,14 +230,14 @@ async fn a_relaxed_storage_answers_without_an_fsync() {
 #[tokio::test]
 async fn uploads_are_refused_once_less_than_the_reserve_is_free() {
     let house = House::new();
-    house.storage(|storage| storage.reserve_bytes = u64::MAX);
+    house.storage(|storage| storage.reserve = ByteSize(u64::MAX));
     house.put("old", b"old");
     let alice = User::alice(&house);
     assert_eq!(alice.open("/a", &writing()).await.err(), Some(VfsError::Full));
     assert_eq!(alice.open("/old", &resuming()).await.err(), Some(VfsError::Full));
     assert_eq!(alice.download("/old").await.unwrap(), b"old");
     assert_eq!(alice.vfs.unhealthy_storages(), [name("disk")]);
-    house.storage(|storage| storage.reserve_bytes = 0);
+    house.storage(|storage| storage.reserve = ByteSize(0));
     alice.upload("/a", b"fits").await.unwrap();
     assert!(alice.vfs.unhealthy_storages().is_empty());
 }
@@ -245,7 +246,7 @@ async fn uploads_are_refused_once_less_than_the_reserve_is_free() {
 async fn a_missing_root_is_an_error_and_is_never_made() {
     let house = House::new();
     let root = house.root().join("not-mounted");
-    house.storage(|storage| storage.root = root.as_os_str().as_encoded_bytes().to_vec());
+    house.storage(|storage| storage.root = root.display().to_string());
     let alice = User::alice(&house);
     assert!(matches!(alice.upload("/a", b"x").await, Err(VfsError::Io(_))));
     assert!(!root.exists());

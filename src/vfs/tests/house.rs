@@ -8,12 +8,13 @@ use rustix::io::Errno;
 use tempfile::TempDir;
 
 use crate::catalog::testing::object;
-use crate::catalog::{Account, Durability, Grant, Mount, Operation, Operations, Reach, Storage, View};
+use crate::catalog::{Account, Durability, Grant, GrantScope, Mount, Operation, Operations, Storage, View};
 use crate::clock::Clock;
 use crate::events::Journal;
 use crate::ids::{Name, SessionId};
 use crate::path::VirtualPath;
 use crate::session::{Credential, NewSession, Principal, Registry, Session, testing};
+use crate::units::ByteSize;
 use crate::vfs::local::{FaultPoint, Faults, STAGING};
 use crate::vfs::pool::Pool;
 use crate::vfs::{Attributes, Listing, OpenFile, OpenOptions, Vfs, VfsError};
@@ -37,8 +38,8 @@ pub(super) fn name(text: &str) -> Name {
 
 pub(super) fn mount(at: &str, folder: &str, grants: Option<Vec<Grant>>) -> Mount {
     Mount {
-        at: path(at),
-        storage: name("disk"),
+        path: path(at),
+        storage: name("disk").into(),
         folder: path(folder),
         grants,
     }
@@ -46,7 +47,7 @@ pub(super) fn mount(at: &str, folder: &str, grants: Option<Vec<Grant>>) -> Mount
 
 pub(super) fn grant(at: &str, allow: &[Operation]) -> Grant {
     Grant {
-        reach: Reach::Below(path(at)),
+        reach: GrantScope::Below(path(at)),
         allow: allow.iter().copied().collect(),
         deny: Operations::NONE,
     }
@@ -60,8 +61,8 @@ pub(super) fn account(home: &str) -> Account {
         keys: Vec::new(),
         home: Some(mount("/", home, None)),
         mounts: Vec::new(),
-        sources: Vec::new(),
-        sessions_max: None,
+        allowed_networks: Vec::new(),
+        max_sessions: None,
         ..Account::default()
     }
 }
@@ -81,11 +82,11 @@ impl House {
             next_session: Mutex::new(1),
         };
         let storage = Storage {
-            root: house.root().as_os_str().as_encoded_bytes().to_vec(),
+            root: house.root().display().to_string(),
             durability: Durability::Strict,
-            keep_interrupted: true,
-            reserve_bytes: 0,
-            ignores_case: false,
+            keep_partial_uploads: true,
+            reserve: ByteSize(0),
+            case_insensitive: false,
         };
         house.change(|view| {
             view.storages.insert(name("disk"), object("disk", storage));
@@ -126,7 +127,7 @@ impl House {
     pub(super) fn second_storage(&self, text: &str, root: &Path) {
         self.change(|view| {
             let mut spec = view.storages.get("disk").unwrap().spec.clone();
-            spec.root = root.as_os_str().as_encoded_bytes().to_vec();
+            spec.root = root.display().to_string();
             view.storages.insert(name(text), object(text, spec));
         });
     }

@@ -11,7 +11,7 @@ use crate::vfs::VfsError;
 /// Gives the storage an empty folder as its root.
 fn move_away(house: &House) -> TempDir {
     let elsewhere = tempfile::tempdir().unwrap();
-    house.storage(|storage| storage.root = elsewhere.path().as_os_str().as_encoded_bytes().to_vec());
+    house.storage(|storage| storage.root = elsewhere.path().display().to_string());
     elsewhere
 }
 

@@ -2,7 +2,7 @@
 
 use super::house::{House, User, account, grant, mount, path};
 use crate::catalog::Operation::{self, List, Overwrite, Read, Rename, Write};
-use crate::catalog::{Grant, Operations, Reach};
+use crate::catalog::{Grant, GrantScope, Operations};
 use crate::events::Journal;
 use crate::vfs::VfsError;
 
@@ -126,7 +126,7 @@ async fn a_folder_with_a_denial_below_it_is_not_moved_away_from_under_it() {
     let house = House::new();
     house.put("a/secret/file", b"s");
     let deny = Grant {
-        reach: Reach::Below(path("/a/secret")),
+        reach: GrantScope::Below(path("/a/secret")),
         allow: Operations::NONE,
         deny: Operations::ALL,
     };
@@ -166,12 +166,12 @@ async fn a_rename_over_two_storages_is_refused() {
     house.change(|view| {
         let mut object = (**view.storages.get("disk").unwrap()).clone();
         object.name = super::house::name("second");
-        object.spec.root = second.path().as_os_str().as_encoded_bytes().to_vec();
+        object.spec.root = second.path().display().to_string();
         view.storages.insert(object.name.clone(), std::sync::Arc::new(object));
     });
     let mut spec = account("/alice");
     let mut other = mount("/other", "/", Some(vec![grant("/other", &Operation::ALL)]));
-    other.storage = super::house::name("second");
+    other.storage = super::house::name("second").into();
     spec.mounts = vec![other];
     house.account("alice", spec);
     house.put("a", b"a");

@@ -10,6 +10,7 @@ use crate::catalog::Operation::{self, List, Read};
 use crate::catalog::{Account, Durability, Restrictions};
 use crate::events::{Event, Journal};
 use crate::session::CloseReason;
+use crate::units::ByteSize;
 use crate::vfs::limits::{AS_FOUND_MAX, READ_BYTES_MAX};
 use crate::vfs::{AttributeChange, OpenOptions, VfsError, cached};
 
@@ -189,7 +190,7 @@ async fn what_memory_holds_is_had_at_once_whole_or_not_at_all_and_only_where_no_
     house.grants(vec![grant("/", &[List])]);
     assert_eq!(file.read_now(0, 7), None, "the right was taken away");
     let limits = Restrictions {
-        download_rate: Some(1_000_000),
+        download_rate: Some(ByteSize(1_000_000)),
         ..Restrictions::default()
     };
     let paced = Account {

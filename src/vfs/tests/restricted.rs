@@ -9,7 +9,9 @@ use futures_util::FutureExt;
 use super::house::{House, User, account, grant, mount, name, path, reading, resuming, writing};
 use crate::catalog::pattern::{Scope, Syntax};
 use crate::catalog::testing::object;
-use crate::catalog::{Grant, Group, Operation, Operations, Pattern, Reach, Restrictions, Service, Settings};
+use crate::catalog::{Grant, GrantScope, Group, Operation, Operations, Pattern, Restrictions, Service, Settings};
+use crate::units::ByteSize;
+use crate::units::TimeSpan;
 use crate::vfs::{AttributeChange, OpenFile, OpenOptions, VfsError};
 
 fn limited(house: &House, restrictions: Restrictions) {
@@ -20,7 +22,7 @@ fn limited(house: &House, restrictions: Restrictions) {
 
 fn at_most(bytes: u64) -> Restrictions {
     Restrictions {
-        upload_bytes_max: Some(bytes),
+        max_upload_size: Some(ByteSize(bytes)),
         ..Restrictions::default()
     }
 }
@@ -33,7 +35,7 @@ fn patterns(globs: &[&str]) -> Vec<Pattern> {
 fn group(house: &House, grants: Option<Vec<Grant>>) {
     let mut spec = account("/alice");
     spec.home = None;
-    spec.groups = vec![name("team")];
+    spec.groups = vec![name("team").into()];
     house.account("alice", spec);
     let spec = Group {
         mounts: vec![mount("/team/box", "/box", grants)],
@@ -189,7 +191,7 @@ async fn a_folder_is_moved_past_a_pattern_that_denies_the_same_on_both_sides() {
     let mut spec = account("/alice");
     spec.grants = ["/**/*.exe", "/logs/*/*"]
         .map(|glob| Grant {
-            reach: Reach::Matching(Pattern::parse(Syntax::Glob, Scope::Path, glob).unwrap()),
+            reach: GrantScope::Matching(Pattern::parse(Syntax::Glob, Scope::Path, glob).unwrap()),
             allow: Operations::NONE,
             deny: [Operation::Delete].into_iter().collect(),
         })
@@ -210,7 +212,7 @@ async fn a_rate_of_the_service_slows_what_is_open_and_stops_doing_so_when_it_is_
     let service = |rate: Option<u64>| {
         house.change(|view| {
             let mut spec = Service::sftp(22, Vec::new());
-            spec.restrictions.upload_rate = rate;
+            spec.restrictions.upload_rate = rate.map(ByteSize);
             view.services.insert(name("sftp"), object("sftp", spec));
         });
     };
@@ -267,7 +269,7 @@ async fn a_call_that_nobody_goes_on_with_holds_up_no_other_session_of_its_accoun
     limited(
         &house,
         Restrictions {
-            download_rate: Some(100_000),
+            download_rate: Some(ByteSize(100_000)),
             ..Restrictions::default()
         },
     );
@@ -287,7 +289,7 @@ async fn a_call_that_nobody_goes_on_with_holds_up_no_other_file_of_its_session()
     limited(
         &house,
         Restrictions {
-            session_download_rate: Some(100_000),
+            session_download_rate: Some(ByteSize(100_000)),
             ..Restrictions::default()
         },
     );
@@ -302,7 +304,7 @@ async fn who_waits_for_a_rate_is_let_go_when_the_session_ends() {
     limited(
         &house,
         Restrictions {
-            session_upload_rate: Some(1_024),
+            session_upload_rate: Some(ByteSize(1_024)),
             ..Restrictions::default()
         },
     );
@@ -327,7 +329,7 @@ async fn nothing_is_done_by_a_node_that_has_had_no_confirmed_leader_for_too_long
         .vfs
         .refuse_when_older(std::sync::Arc::new(move || *source.lock().unwrap()));
     let settings = Settings {
-        staleness_max_seconds: Some(60),
+        max_staleness: Some(TimeSpan::secs(60)),
         ..Settings::default()
     };
     house.change(|view| {

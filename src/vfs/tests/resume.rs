@@ -81,7 +81,7 @@ async fn a_kept_partial_is_hidden_where_a_finished_file_has_the_name() {
 #[tokio::test]
 async fn an_interrupted_upload_is_removed_where_the_storage_says_so() {
     let house = House::new();
-    house.storage(|storage| storage.keep_interrupted = false);
+    house.storage(|storage| storage.keep_partial_uploads = false);
     let alice = User::alice(&house);
     let file = alice.begin("/big", b"12345").await;
     alice.interrupt(file).await;
@@ -383,7 +383,7 @@ async fn leftovers_with_a_gap_are_kept_up_to_the_gap() {
 #[tokio::test]
 async fn a_node_removes_its_leftovers_at_its_next_start_where_the_storage_says_so() {
     let house = House::new();
-    house.storage(|storage| storage.keep_interrupted = false);
+    house.storage(|storage| storage.keep_partial_uploads = false);
     killed_upload(&User::alice(&house), "/big").await;
     let after = User::alice(&house);
     let running = after.begin("/other", b"x").await;

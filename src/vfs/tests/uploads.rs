@@ -230,7 +230,7 @@ async fn a_file_that_came_in_the_place_of_a_reservation_is_not_replaced_without_
 #[tokio::test]
 async fn an_exclusive_create_that_is_given_up_frees_the_name() {
     let house = House::new();
-    house.storage(|storage| storage.keep_interrupted = false);
+    house.storage(|storage| storage.keep_partial_uploads = false);
     let alice = User::alice(&house);
     let exclusive = OpenOptions {
         exclusive: true,

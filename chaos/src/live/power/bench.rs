@@ -55,14 +55,14 @@ impl Bench {
             Some(Planted::RelaxedStorage) => "relaxed",
             _ => "strict",
         };
-        let storage = json!({"root": "/disk/files", "reserve_bytes": 0, "durability": durability});
-        bench.put("/api/v1/storage/files", &storage)?;
+        let storage = json!({"root": "/disk/files", "reserve": 0, "durability": durability});
+        bench.put("/api/v1/storages/files", &storage)?;
         let account = json!({
             "enabled": true,
             "keys": [{"key": public_key(&key)?}],
             "home": {"storage": "files", "folder": format!("/{ACCOUNT}")},
         });
-        bench.put(&format!("/api/v1/account/{ACCOUNT}?wait=enforced"), &account)?;
+        bench.put(&format!("/api/v1/accounts/{ACCOUNT}?wait=enforced"), &account)?;
         for machine in &bench.machines {
             let files = Files::new(vec![machine.address], asked.folder.clone(), key.clone());
             bench.files.push(files);
@@ -150,7 +150,7 @@ impl Bench {
     }
 
     fn join_token(&self) -> Result<String, String> {
-        let asked = self.apis[0].ask("POST", "/api/v1/join-token", &[], None, LOOK_MAX);
+        let asked = self.apis[0].ask("POST", "/api/v1/join-tokens", &[], None, LOOK_MAX);
         let answer = asked.map_err(|error| error.to_string())?;
         let token = answer.body["token"].as_str();
         token

@@ -285,7 +285,7 @@ impl Connection {
             gauge: gauge.clone(),
             buffers: self.service.shared.buffers.clone(),
             lingering: self.lingering.clone(),
-            lenient: self.settings.spec.ftp.lenient_tls_end,
+            lenient: self.settings.spec.ftp.allow_missing_close_notify,
             say,
         };
         let job = Job::new(Kind::Transfer, async move {

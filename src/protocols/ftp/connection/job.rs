@@ -152,11 +152,11 @@ impl Job {
         if moved > 0 || !watch.gauge.is_waiting() {
             watch.moved_at = now;
         }
-        let idle = Duration::from_secs(settings.data_idle_seconds.into());
+        let idle = settings.data_idle.0;
         if !idle.is_zero() && watch.moved_at + idle <= now {
             return Some(format!("nothing moved for {} seconds", idle.as_secs()));
         }
-        if settings.minimum_rate == 0 {
+        if settings.minimum_rate.0 == 0 {
             return None;
         }
         if watch.gauge.is_waiting() || moved > 0 {
@@ -167,8 +167,8 @@ impl Job {
         }
         let rate = watch.window.0 / u64::from(watch.window.1);
         watch.window = (0, 0);
-        (rate < settings.minimum_rate).then(|| {
-            let least = settings.minimum_rate;
+        (rate < settings.minimum_rate.0).then(|| {
+            let least = settings.minimum_rate.0;
             format!("the transfer moves {rate} bytes a second, fewer than the {least} that it must")
         })
     }
@@ -178,6 +178,8 @@ impl Job {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+    use crate::units::ByteSize;
+    use crate::units::TimeSpan;
 
     /// A transfer in which in each second these bytes move, or (`None`) it is not the client's turn; the second in
     /// which it is ended.
@@ -203,12 +205,12 @@ mod tests {
     #[test]
     fn a_transfer_that_stands_still_or_crawls_is_ended_but_not_one_that_waits_for_us() {
         let settings = FtpSettings {
-            data_idle_seconds: 10,
-            minimum_rate: 1_000,
+            data_idle: TimeSpan::secs(10),
+            minimum_rate: ByteSize(1_000),
             ..FtpSettings::default()
         };
         let any_rate = FtpSettings {
-            minimum_rate: 0,
+            minimum_rate: ByteSize(0),
             ..settings.clone()
         };
         assert_eq!(ended(&settings, &[Some(0); 60]), Some(9));

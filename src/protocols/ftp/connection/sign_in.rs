@@ -2,8 +2,6 @@
 //!
 //! Proofs are judged in `login`; how a session begins is left to `node`.
 
-use std::time::Duration;
-
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
@@ -147,7 +145,7 @@ impl Connection {
                 self.record_refusal(&self.claim(user, method), reason);
                 self.state.refused();
                 self.attempts += 1;
-                if self.attempts >= self.settings.spec.login_attempts_max {
+                if self.attempts >= self.settings.spec.max_login_attempts {
                     return Err(self.goodbye("too many failed tries").await);
                 }
                 self.say(&Reply::new(530, "Not signed in.")).await
@@ -174,8 +172,7 @@ impl Connection {
         self.opening = None;
         if let Some(registered) = self.registered.take() {
             self.service.node.ended(&registered, "the client began anew".to_owned());
-            let grace = self.settings.spec.login_grace_seconds;
-            self.grace_at = Instant::now() + Duration::from_secs(grace.into());
+            self.grace_at = Instant::now() + self.settings.spec.login_grace.0;
         }
         // A connection keeps the settings that it began with. Whoever signs in next may have to do so in TLS by now.
         let latest = self.service.node.settings(&self.service.name);

@@ -11,6 +11,8 @@ use crate::protocols::ftp::limits::{
     LINE_DISCARD_BYTES_MAX, PORT_IDLE, QUEUE_MAX, RATE_SECONDS, REPLY_MAX, STATUS_BYTES_MAX,
 };
 use crate::session::CloseReason;
+use crate::units::ByteSize;
+use crate::units::TimeSpan;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lines_that_are_no_commands_are_answered_and_the_session_goes_on() {
@@ -54,7 +56,7 @@ async fn who_sends_nothing_but_nonsense_is_sent_away() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wrong_password_an_unknown_account_and_a_disabled_one_are_refused_alike() {
-    let world = World::new(ServiceKind::Ftp, |service| service.login_attempts_max = 3);
+    let world = World::new(ServiceKind::Ftp, |service| service.max_login_attempts = 3);
     let mut client = world.client().await;
     let mut texts = Vec::new();
     for (user, password) in [("alice", "wrong"), ("bob", "secret"), ("../alice", "secret")] {
@@ -112,7 +114,7 @@ async fn of_two_that_race_for_a_data_port_the_sessions_own_client_wins() {
 async fn a_client_that_vanishes_in_an_upload_leaves_only_what_its_account_may_resume() {
     for keep in [true, false] {
         let world = World::plain();
-        world.storage(|storage| storage.keep_interrupted = keep);
+        world.storage(|storage| storage.keep_partial_uploads = keep);
         let mut client = world.alice().await;
         let mut stream = client.begin("STOR f").await;
         stream.write_all(&content(1_000_000)).await.unwrap();
@@ -143,7 +145,7 @@ async fn an_upload_that_is_not_as_long_as_announced_is_not_published() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_upload_to_a_full_disk_is_refused_and_leaves_nothing() {
     let world = World::plain();
-    world.storage(|storage| storage.reserve_bytes = u64::MAX / 2);
+    world.storage(|storage| storage.reserve = ByteSize(u64::MAX / 2));
     let mut client = world.alice().await;
     assert_eq!(client.upload("STOR f", b"abc").await, 452);
     assert_eq!((world.get("f"), world.staged()), (None, 0));
@@ -152,10 +154,10 @@ async fn an_upload_to_a_full_disk_is_refused_and_leaves_nothing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_session_without_a_login_or_without_a_byte_is_told_why_it_ends() {
-    let hasty = World::new(ServiceKind::Ftp, |service| service.login_grace_seconds = 1);
+    let hasty = World::new(ServiceKind::Ftp, |service| service.login_grace = TimeSpan::secs(1));
     let (code, text) = hasty.client().await.reply().await;
     assert!(code == 421 && text.contains("No login"), "{text}");
-    let world = World::new(ServiceKind::Ftp, |service| service.idle_seconds = 2);
+    let world = World::new(ServiceKind::Ftp, |service| service.idle = TimeSpan::secs(2));
     let mut client = world.client().await;
     assert_eq!(client.code("USER alice").await, 331);
     assert_eq!(client.code("PASS secret").await, 230);
@@ -165,7 +167,7 @@ async fn a_session_without_a_login_or_without_a_byte_is_told_why_it_ends() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_sends_without_a_pause_has_no_longer_to_sign_in_than_others() {
-    let world = World::new(ServiceKind::Ftp, |service| service.login_grace_seconds = 1);
+    let world = World::new(ServiceKind::Ftp, |service| service.login_grace = TimeSpan::secs(1));
     let (mut replies, mut commands) = world.connect().await.into_split();
     tokio::spawn(async move {
         let lines = b"NOOP\r\n".repeat(1_000);
@@ -177,7 +179,7 @@ async fn who_sends_without_a_pause_has_no_longer_to_sign_in_than_others() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sessions_over_the_limit_are_told_so_and_a_closed_one_frees_its_place() {
-    let world = World::new(ServiceKind::Ftp, |service| service.sessions_max = 1);
+    let world = World::new(ServiceKind::Ftp, |service| service.max_sessions = 1);
     let mut first = world.alice().await;
     let mut second = world.client().await;
     assert_eq!(second.code("USER alice").await, 331);
@@ -280,7 +282,7 @@ async fn a_client_that_vanishes_in_a_download_leaves_no_session_and_no_port() {
 async fn a_disk_that_fills_up_in_an_upload_ends_it_with_452_and_publishes_nothing() {
     for keep in [true, false] {
         let world = World::plain();
-        world.storage(|storage| storage.keep_interrupted = keep);
+        world.storage(|storage| storage.keep_partial_uploads = keep);
         world.put("f", b"before");
         let mut client = world.alice().await;
         for line in ["STOR f", "APPE g", "STOU f"] {
@@ -308,7 +310,7 @@ async fn a_disk_that_fills_up_in_an_upload_ends_it_with_452_and_publishes_nothin
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_upload_over_the_size_that_is_allowed_is_refused_and_leaves_nothing() {
     let world = World::plain();
-    world.account(|account| account.restrictions.upload_bytes_max = Some(1_000_000));
+    world.account(|account| account.restrictions.max_upload_size = Some(ByteSize(1_000_000)));
     let mut client = world.alice().await;
     let mut stream = client.begin("STOR f").await;
     let _ = stream.write_all(&content(3_000_000)).await;
@@ -320,8 +322,8 @@ async fn an_upload_over_the_size_that_is_allowed_is_refused_and_leaves_nothing()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_accounts_limit_and_an_addresss_limit_are_kept() {
-    let world = World::new(ServiceKind::Ftp, |service| service.connections_per_address_max = 2);
-    world.account(|account| account.sessions_max = Some(1));
+    let world = World::new(ServiceKind::Ftp, |service| service.max_connections_per_address = 2);
+    world.account(|account| account.max_sessions = Some(1));
     let _first = world.alice().await;
     let mut second = world.client().await;
     assert_eq!(second.code("USER alice").await, 331);
@@ -410,7 +412,7 @@ async fn who_takes_no_reply_or_sends_a_trickle_is_ended_and_a_port_that_nobody_w
             .await;
     };
     let trickles = async {
-        let world = World::new(ServiceKind::Ftp, |service| service.ftp.minimum_rate = 1_000);
+        let world = World::new(ServiceKind::Ftp, |service| service.ftp.minimum_rate = ByteSize(1_000));
         let mut client = world.alice().await;
         let mut data = client.begin("STOR f").await;
         for _ in 0..RATE_SECONDS + 5 {

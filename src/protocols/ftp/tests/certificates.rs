@@ -12,7 +12,7 @@ use super::client::{Bytes, Client};
 use super::world::World;
 use crate::auth;
 use crate::catalog::{
-    Account, Authority, CertificateRule, ClientCertificates, DataPeer, Proofs, ServiceKind, TlsVersion,
+    Account, Authority, CertificateRule, ClientCertificates, DataPeer, RequiredAuth, ServiceKind, TlsVersion,
 };
 use crate::clock::Clock;
 use crate::ids::Name;
@@ -38,8 +38,8 @@ fn issued(issuer: &Issuer, who: &str, serial: u64, until: i32) -> (Vec<Certifica
 fn asking(issuer: &Issuer, mode: ClientCertificates, version: TlsVersion) -> World {
     let world = World::new(ServiceKind::Ftps, |service| {
         service.tls.client_certificates = mode;
-        service.tls.version_max = version;
-        service.tls.authorities = vec![Name::parse("partners").unwrap()];
+        service.tls.max_version = version;
+        service.tls.authorities = vec![Name::parse("partners").unwrap().into()];
     });
     world.account(|account| account.certificates = vec![CertificateRule::Subject("CN=alice".to_owned())]);
     trust(&world, issuer, Vec::new());
@@ -143,7 +143,7 @@ async fn a_certificate_signs_in_alone_where_the_account_names_it() {
 async fn certificate_and_password_are_both_asked_for_where_the_account_says_so() {
     let issuer = issuer();
     let world = asking(&issuer, ClientCertificates::Optional, TlsVersion::V13);
-    world.account(|account| account.proofs = Proofs::PasswordAndKey);
+    world.account(|account| account.required_auth = RequiredAuth::PasswordAndKey);
     let alice = world.connector_with(Some(issued(&issuer, "alice", 7, 2090)));
     let mut client = secured(&world, &alice).await;
     assert_eq!(client.code("USER alice").await, 331);

@@ -28,7 +28,7 @@ async fn who_waits_for_tls_on_the_data_connection_before_it_asks_for_a_transfer_
     ] {
         let world = World::new(ServiceKind::Ftps, |service| {
             service.ftp.data_peer = peer;
-            service.tls.version_max = version;
+            service.tls.max_version = version;
         });
         world.tls_by_view();
         let mut client = world.secure_alice().await;

@@ -8,6 +8,7 @@ use super::world::{World, content};
 use crate::catalog::{DataPeer, Service, ServiceKind, TlsVersion};
 use crate::ids::Name;
 use crate::protocols::ftp::limits::{DATA_CLOSE_MAX, LINGERING_MAX};
+use crate::units::TimeSpan;
 
 fn explicit(change: impl FnOnce(&mut Service)) -> World {
     World::new(ServiceKind::Ftps, change)
@@ -33,7 +34,7 @@ async fn implicit_tls_begins_with_the_first_byte() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_plain_service_with_a_certificate_serves_who_comes_with_tls_and_who_comes_without() {
     let world = World::new(ServiceKind::Ftp, |service| {
-        service.tls.certificates = vec![Name::parse("main").unwrap()];
+        service.tls.certificates = vec![Name::parse("main").unwrap().into()];
     });
     for mut client in [world.alice().await, world.secure_alice().await] {
         assert_eq!(client.upload("STOR f", b"content").await, 226);
@@ -143,8 +144,8 @@ async fn a_failed_handshake_on_control_ends_it() {
 async fn who_makes_no_handshake_in_time_has_no_connection_and_leaves_no_place_taken() {
     for kind in [ServiceKind::Ftps, ServiceKind::FtpsImplicit] {
         let world = World::new(kind, |service| {
-            service.login_grace_seconds = 1;
-            service.unauthenticated_per_address_max = 1;
+            service.login_grace = TimeSpan::secs(1);
+            service.max_unauthenticated_per_address = 1;
         });
         for begins in [&b""[..], b"\x16\x03\x01\x02\x00\x01", b"USER alice\r\nPASS secret\r\n"] {
             let mut silent = world.connect().await;
@@ -163,7 +164,7 @@ async fn who_makes_no_handshake_in_time_has_no_connection_and_leaves_no_place_ta
             world.until("its place is free", is_free).await;
         }
         // The one place for who has not signed in can be had, by one who has more time.
-        world.service(|service| service.login_grace_seconds = 60);
+        world.service(|service| service.login_grace = TimeSpan::secs(60));
         let mut client = Client::new(world.connect().await, world.connector());
         if kind == ServiceKind::Ftps {
             assert_eq!(client.reply().await.0, 220);
@@ -179,7 +180,7 @@ async fn who_makes_no_handshake_in_time_has_no_connection_and_leaves_no_place_ta
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_upload_without_close_notify_is_published_only_where_that_is_taken() {
     for lenient in [false, true] {
-        let world = explicit(|service| service.ftp.lenient_tls_end = lenient);
+        let world = explicit(|service| service.ftp.allow_missing_close_notify = lenient);
         let content = content(1_000_000);
         let mut client = world.secure_alice().await;
         let stream = client.passive().await;
@@ -210,7 +211,7 @@ async fn an_upload_without_close_notify_is_published_only_where_that_is_taken() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_upload_without_close_notify_must_be_as_long_as_announced() {
-    let world = explicit(|service| service.ftp.lenient_tls_end = true);
+    let world = explicit(|service| service.ftp.allow_missing_close_notify = true);
     let mut client = world.secure_alice().await;
     for (announced, code) in [("ALLO 4", 426), ("ALLO 3", 226)] {
         assert_eq!(client.code(announced).await, 200);
@@ -243,7 +244,7 @@ async fn killed_in_an_upload(world: &World, mut client: Client) -> Option<Vec<u8
 #[tokio::test]
 async fn a_killed_client_publishes_nothing_where_tls_may_end_without_close_notify() {
     for kind in [ServiceKind::Ftp, ServiceKind::Ftps] {
-        let world = World::new(kind, |service| service.ftp.lenient_tls_end = true);
+        let world = World::new(kind, |service| service.ftp.allow_missing_close_notify = true);
         let client = match kind {
             ServiceKind::Ftp => world.alice().await,
             _ => world.secure_alice().await,
@@ -254,7 +255,7 @@ async fn a_killed_client_publishes_nothing_where_tls_may_end_without_close_notif
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_says_quit_and_vanishes_has_its_upload_published() {
-    let world = explicit(|service| service.ftp.lenient_tls_end = true);
+    let world = explicit(|service| service.ftp.allow_missing_close_notify = true);
     let mut client = world.secure_alice().await;
     let mut stream = client.begin("STOR f").await;
     stream.write_all(b"content").await.unwrap();
@@ -269,7 +270,7 @@ async fn a_client_that_says_quit_and_vanishes_has_its_upload_published() {
 /// On one thread, as above. Whoever is on the way could add it to what the client sends.
 #[tokio::test]
 async fn a_quit_sent_in_clear_after_auth_is_forgotten_too() {
-    let world = explicit(|service| service.ftp.lenient_tls_end = true);
+    let world = explicit(|service| service.ftp.allow_missing_close_notify = true);
     let mut client = world.client().await;
     client.send("AUTH TLS\r\nQUIT").await;
     assert_eq!(client.reply().await.0, 234);
@@ -352,7 +353,7 @@ async fn a_neighbour_gets_nothing_at_a_data_port_by_sessions_that_it_was_given_t
     for version in [TlsVersion::V12, TlsVersion::V13] {
         let world = explicit(|service| {
             service.ftp.data_peer = DataPeer::Resumed;
-            service.tls.version_max = version;
+            service.tls.max_version = version;
         });
         world.tls_by_view();
         world.put("f", b"content");
@@ -412,7 +413,7 @@ async fn who_uses_each_ticket_once_uploads_hundreds_of_files_where_sessions_have
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_only_sends_is_sent_nothing_before_its_end() {
     for version in [TlsVersion::V12, TlsVersion::V13] {
-        let world = explicit(|service| service.tls.version_max = version);
+        let world = explicit(|service| service.tls.max_version = version);
         world.tls_by_view();
         let mut client = world.secure_alice().await;
         let stream = client.passive().await;

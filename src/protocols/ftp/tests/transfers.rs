@@ -7,6 +7,7 @@ use tokio::net::TcpListener;
 use super::world::{World, content};
 use crate::catalog::ServiceKind;
 use crate::session::CloseReason;
+use crate::units::TimeSpan;
 
 /// More than a few pieces, and not a whole number of them.
 const LONG: u32 = 3_000_003;
@@ -340,7 +341,7 @@ async fn a_drain_lets_a_transfer_end_and_tells_the_others() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transfer_that_stands_still_is_ended_and_the_session_goes_on() {
-    let world = World::new(ServiceKind::Ftp, |service| service.ftp.data_idle_seconds = 2);
+    let world = World::new(ServiceKind::Ftp, |service| service.ftp.data_idle = TimeSpan::secs(2));
     world.put("f", &content(30_000_000));
     let mut client = world.alice().await;
     let stream = client.begin("RETR f").await;

@@ -1,6 +1,6 @@
 use super::world::World;
 use crate::catalog::pattern::{Scope, Syntax};
-use crate::catalog::{Grant, Operation, Operations, Pattern, Reach};
+use crate::catalog::{Grant, GrantScope, Operation, Operations, Pattern};
 use crate::path::VirtualPath;
 
 fn text(bytes: Vec<u8>) -> String {
@@ -198,7 +198,7 @@ async fn perm_tells_what_the_account_may_do_once_it_is_chosen() {
     )
     .await;
     let grant = |at: &str, allow: &[Operation]| Grant {
-        reach: Reach::Below(VirtualPath::parse(at.as_bytes()).unwrap()),
+        reach: GrantScope::Below(VirtualPath::parse(at.as_bytes()).unwrap()),
         allow: allow.iter().copied().collect(),
         deny: Operations::NONE,
     };
@@ -214,7 +214,7 @@ async fn perm_tells_what_the_account_may_do_once_it_is_chosen() {
     check(["el", "cel", ""], [" d", " f", " l"]).await;
     world.service(|service| service.restrictions.files_denied.clear());
     let by_pattern = Grant {
-        reach: Reach::Matching(Pattern::parse(Syntax::Glob, Scope::Path, "/f*").unwrap()),
+        reach: GrantScope::Matching(Pattern::parse(Syntax::Glob, Scope::Path, "/f*").unwrap()),
         ..grant("/", &[Operation::Delete])
     };
     world.account(|account| account.grants.push(by_pattern));

@@ -23,6 +23,7 @@ use crate::path::VirtualPath;
 use crate::protocols::Node;
 use crate::protocols::ftp::{FtpService, Shared};
 use crate::session::Registry;
+use crate::units::ByteSize;
 use crate::vfs::Vfs;
 
 pub(super) struct World {
@@ -50,8 +51,8 @@ fn alice() -> Account {
         enabled: true,
         password: Some(auth::hash_password("secret").unwrap()),
         home: Some(Mount {
-            at: VirtualPath::root(),
-            storage: name("disk"),
+            path: VirtualPath::root(),
+            storage: name("disk").into(),
             folder: VirtualPath::root(),
             grants: None,
         }),
@@ -74,11 +75,11 @@ impl World {
         let folder = tempfile::tempdir().unwrap();
         let mut view = View::default();
         let storage = Storage {
-            root: folder.path().as_os_str().as_encoded_bytes().to_vec(),
+            root: folder.path().display().to_string(),
             durability: Durability::Strict,
-            keep_interrupted: true,
-            reserve_bytes: 0,
-            ignores_case: false,
+            keep_partial_uploads: true,
+            reserve: ByteSize(0),
+            case_insensitive: false,
         };
         let mut service = Service::ftp(kind, 21);
         // Below those that the system gives to whoever asks for any, for a client's end too.
@@ -182,7 +183,7 @@ impl World {
                 settings,
                 identities: vec![self.identity.clone()],
                 authorities: authorities
-                    .map(|name| &view.authorities.get(name).unwrap().spec)
+                    .map(|name| &view.authorities.get(name.name()).unwrap().spec)
                     .collect(),
                 secret: Arc::new(|context| Some(zeroize::Zeroizing::new(crate::x509::sha256(context)))),
                 clock: Clock::system(),

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::guard::{self, Change};
 use super::{Asked, DECLARATION, Depth, Elsewhere, Refusal, bad_request, depth, href, place_of, status_of, xml_answer};
-use crate::catalog::Place;
+use crate::catalog::StoragePath;
 use crate::clock::UnixMillis;
 use crate::path::VirtualPath;
 use crate::protocols::http::answer::{self, Answer};
@@ -362,7 +362,7 @@ async fn replace(
     asked: &Asked<'_>,
     (from, source): (&VirtualPath, &Attributes),
     to: &VirtualPath,
-    place: Option<&Place>,
+    place: Option<&StoragePath>,
 ) -> Result<(), Refusal> {
     let refused = |error| asked.refusal(&error);
     let aside = beside(to, "replaced")?;

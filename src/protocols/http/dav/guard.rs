@@ -10,7 +10,7 @@ use http::StatusCode;
 
 use super::lock::{parse_token, show_token};
 use super::{Asked, Refusal, bad_request, condition, href, place_of};
-use crate::catalog::{Lock, Place};
+use crate::catalog::{Lock, StoragePath};
 use crate::path::VirtualPath;
 use crate::protocols::held::Locks;
 use crate::protocols::http::answer;
@@ -174,7 +174,7 @@ impl State {
 }
 
 /// Where a path lies, as far as anybody may know; `None`: nowhere that locks could be.
-pub async fn located(asked: &Asked<'_>, path: &VirtualPath) -> Result<Option<Place>, Refusal> {
+pub async fn located(asked: &Asked<'_>, path: &VirtualPath) -> Result<Option<StoragePath>, Refusal> {
     match asked.vfs.location(asked.session(), path, false).await {
         Ok(place) => Ok(place),
         Err(
@@ -260,7 +260,7 @@ async fn locks_of(asked: &Asked<'_>, change: &Change<'_>, sent: &If) -> Result<(
 
 /// The address of what a lock in the way is on, for who may look there. To others the place that they asked for is named: a
 /// lock below it must not tell a name that no listing shows them.
-pub async fn known_root_of(asked: &Asked<'_>, lock: &Lock, place: &Place, path: &VirtualPath) -> String {
+pub async fn known_root_of(asked: &Asked<'_>, lock: &Lock, place: &StoragePath, path: &VirtualPath) -> String {
     let below = lock.place.path.below(&place.path).filter(|rest| !rest.is_empty());
     if let Some(Ok(at)) = below.map(|rest| path.join(rest)) {
         let there = asked.vfs.location(asked.session(), &at, false).await;
@@ -272,7 +272,7 @@ pub async fn known_root_of(asked: &Asked<'_>, lock: &Lock, place: &Place, path: 
 }
 
 /// The address of what a lock is on, as an account sees it that sees `place` as `path`.
-pub fn root_of(lock: &Lock, place: &Place, path: &VirtualPath) -> String {
+pub fn root_of(lock: &Lock, place: &StoragePath, path: &VirtualPath) -> String {
     if let Some(rest) = lock.place.path.below(&place.path) {
         let at = if rest.is_empty() {
             Ok(path.clone())
@@ -295,7 +295,7 @@ pub fn root_of(lock: &Lock, place: &Place, path: &VirtualPath) -> String {
 
 /// Forgets the locks on something that is gone from `place`, and on all that was under it. None was on a link: what it
 /// leads to is still there, with its own.
-pub async fn forget(locks: &dyn Locks, gone: &Attributes, place: Option<&Place>) {
+pub async fn forget(locks: &dyn Locks, gone: &Attributes, place: Option<&StoragePath>) {
     let Some(place) = place.filter(|_| gone.file_type != FileType::Link) else {
         return;
     };
@@ -307,7 +307,7 @@ pub async fn forget(locks: &dyn Locks, gone: &Attributes, place: Option<&Place>)
 }
 
 /// The same where something of the folder `path`, which lies at `place`, is still there: that stays locked.
-pub async fn forget_missing(asked: &Asked<'_>, path: &VirtualPath, place: Option<&Place>) {
+pub async fn forget_missing(asked: &Asked<'_>, path: &VirtualPath, place: Option<&StoragePath>) {
     let Some(place) = place else { return };
     let locks = asked.locks();
     for lock in locks.held(place, true) {

@@ -9,7 +9,7 @@ use super::guard::{self, Change, If};
 use super::xml::Element;
 use super::{Asked, DECLARATION, Depth, Refusal, bad_request, condition, depth, read_xml, xml_answer};
 use crate::catalog::limits::LOCK_OWNER_BYTES_MAX;
-use crate::catalog::{Lock, Place};
+use crate::catalog::{Lock, StoragePath};
 use crate::clock::UnixMillis;
 use crate::protocols::held::NotLocked;
 use crate::protocols::http::answer::{self, Answer};
@@ -113,7 +113,7 @@ fn seconds(headers: &http::HeaderMap) -> u32 {
     text.split(',').find_map(one).unwrap_or(LOCK_SECONDS)
 }
 
-async fn not_locked(asked: &Asked<'_>, place: &Place, error: NotLocked) -> Refusal {
+async fn not_locked(asked: &Asked<'_>, place: &StoragePath, error: NotLocked) -> Refusal {
     match error {
         NotLocked::Held(lock) => {
             let root = guard::known_root_of(asked, &lock, place, asked.path()).await;
@@ -210,7 +210,7 @@ async fn make_empty(asked: &Asked<'_>) -> Result<(), VfsError> {
     file.commit().await
 }
 
-fn discovery(asked: &Asked<'_>, place: &Place, lock: &Lock, status: StatusCode) -> Answer {
+fn discovery(asked: &Asked<'_>, place: &StoragePath, lock: &Lock, status: StatusCode) -> Answer {
     let mut text = format!("{DECLARATION}<D:prop xmlns:D=\"DAV:\"><D:lockdiscovery>");
     let root = guard::root_of(lock, place, asked.path());
     write_active(lock, &root, asked.node().clock.now(), &mut text);

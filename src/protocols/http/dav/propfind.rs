@@ -19,7 +19,7 @@ use super::xml::{self, DAV, Element, QName};
 use super::{
     Asked, DECLARATION, Depth, Refusal, XML_TYPE, bad_request, condition, depth, guard, href, read_xml, xml_answer,
 };
-use crate::catalog::{Lock, Place};
+use crate::catalog::{Lock, StoragePath};
 use crate::clock::{Clock, UnixMillis};
 use crate::path::VirtualPath;
 use crate::protocols::http::answer::{self, Answer};
@@ -111,22 +111,22 @@ struct Teller {
 /// The locks on a folder and on what is right in it.
 struct Locks {
     /// Where the folder lies.
-    place: Place,
+    place: StoragePath,
     /// Those on itself, or on a folder above with all in it.
     above: Vec<Arc<Lock>>,
     /// Those below, by what they are on.
     below: HashMap<VirtualPath, Vec<Arc<Lock>>>,
     /// Its storage does: then places are folded.
-    ignores_case: bool,
+    case_insensitive: bool,
 }
 
 impl Locks {
-    fn new(place: Place, held: Vec<Arc<Lock>>, ignores_case: bool) -> Self {
+    fn new(place: StoragePath, held: Vec<Arc<Lock>>, case_insensitive: bool) -> Self {
         let mut locks = Self {
             place,
             above: Vec::new(),
             below: HashMap::new(),
-            ignores_case,
+            case_insensitive,
         };
         for lock in held {
             if locks.place.path.is_within(&lock.place.path) {
@@ -139,16 +139,16 @@ impl Locks {
     }
 
     /// On what has this path below the folder; empty: on itself. At most [`LOCKS_TOLD_MAX`].
-    fn on(&self, rest: &[u8]) -> Vec<(Arc<Lock>, Place)> {
+    fn on(&self, rest: &[u8]) -> Vec<(Arc<Lock>, StoragePath)> {
         let at = match rest {
             [] => Ok(self.place.path.clone()),
             rest => self.place.path.join(rest),
         };
         let Ok(path) = at else { return Vec::new() };
-        let path = if self.ignores_case { path.folded() } else { path };
+        let path = if self.case_insensitive { path.folded() } else { path };
         let below = self.below.get(&path).into_iter().flatten();
         let above = self.above.iter().filter(|lock| lock.infinite || rest.is_empty());
-        let here = Place {
+        let here = StoragePath {
             storage: self.place.storage.clone(),
             path,
         };
@@ -187,8 +187,8 @@ pub async fn answer(asked: &Asked<'_>, body: &mut Incoming) -> Result<Answer, Re
         held.sort_by_key(|lock| lock.account != *asked.session().account());
         let view = (asked.node().views)();
         let storage = view.storages.get(&place.storage);
-        let ignores_case = storage.is_some_and(|storage| storage.spec.ignores_case);
-        locks = Some(Locks::new(place, held, ignores_case));
+        let case_insensitive = storage.is_some_and(|storage| storage.spec.case_insensitive);
+        locks = Some(Locks::new(place, held, case_insensitive));
     }
     let mut space = None;
     if folder && wanted.asks(&QUOTA) {

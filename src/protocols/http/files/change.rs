@@ -74,11 +74,11 @@ pub(super) async fn delete(asked: &Asked<'_>, head: &http::request::Parts) -> Re
     Ok(answer::empty(StatusCode::NO_CONTENT))
 }
 
-/// POST: one of `make-folder`, `move-to` and `copy-to`.
+/// POST: one of `mkdir`, `move-to` and `copy-to`.
 pub(super) async fn post(asked: &Asked<'_>, head: &http::request::Parts) -> Result<Answer, Refusal> {
-    asked.only(&["make-folder", "move-to", "copy-to", "overwrite"])?;
+    asked.only(&["mkdir", "move-to", "copy-to", "overwrite"])?;
     let (moves, copies) = (asked.query.get("move-to"), asked.query.get("copy-to"));
-    match (asked.query.is_set("make-folder"), moves, copies) {
+    match (asked.query.is_set("mkdir"), moves, copies) {
         (true, None, None) => {
             let made = asked.vfs().make_folder(asked.session(), asked.path(), None).await;
             made.map_err(|error| asked.refusal(&error))?;
@@ -92,9 +92,7 @@ pub(super) async fn post(asked: &Asked<'_>, head: &http::request::Parts) -> Resu
             asked.conditions(head, true).await?;
             relocate(asked, to, false).await
         }
-        _ => Err(bad_request(
-            "say one of `make-folder`, `move-to=PATH` and `copy-to=PATH`",
-        )),
+        _ => Err(bad_request("say one of `mkdir`, `move-to=PATH` and `copy-to=PATH`")),
     }
 }
 

@@ -8,7 +8,7 @@
 //! | `HEAD` | the head of the answer to `GET`; 200 for a folder |
 //! | `PUT` | writes a file, whole or not at all; conditions |
 //! | `DELETE` | removes a file or an empty folder; with `recursive` a folder and what is in it |
-//! | `POST ?make-folder` | makes a folder |
+//! | `POST ?mkdir` | makes a folder |
 //! | `POST ?move-to=PATH`, `?copy-to=PATH` | moves, copies; with `overwrite` in the place of a file there |
 //! | `PATCH` | sets the time of the last change, or permission bits |
 //!

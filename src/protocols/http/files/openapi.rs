@@ -137,7 +137,7 @@ fn tree() -> Operations {
         "201",
         "Done; `Location` says where it is",
     )
-    .option("make-folder", flag(), "Make a folder here.")
+    .option("mkdir", flag(), "Make a folder here.")
     .option(
         "move-to",
         of_type("string"),

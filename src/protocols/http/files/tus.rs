@@ -62,7 +62,7 @@ impl Asked<'_> {
 
     /// The most bytes of an upload; `None`: as many as the storage takes.
     fn bytes_max(&self) -> Option<u64> {
-        let max = self.connection.spoken().body_bytes_max;
+        let max = self.connection.spoken().max_body_size.0;
         (max > 0).then_some(max)
     }
 
@@ -131,7 +131,7 @@ fn options(connection: &Connection, place: &str) -> Answer {
     let extensions = "creation,creation-with-upload,creation-defer-length,expiration,checksum,termination";
     put(&mut answer, "tus-extension", extensions);
     put(&mut answer, "tus-checksum-algorithm", "sha256,sha512,sha1,md5");
-    let max = connection.spoken().body_bytes_max;
+    let max = connection.spoken().max_body_size.0;
     if max > 0 {
         put(&mut answer, "tus-max-size", &max.to_string());
     }

@@ -55,9 +55,7 @@ pub(super) async fn put(
 ) -> Result<Answer, Refusal> {
     asked.only(&[])?;
     if asked.target.as_folder {
-        return Err(bad_request(
-            "the path names a folder; make one by POST with `?make-folder`",
-        ));
+        return Err(bad_request("the path names a folder; make one by POST with `?mkdir`"));
     }
     if head.headers.contains_key(header::CONTENT_RANGE) {
         // RFC 9110, 14.5: who does not do it must not take it for the whole.
@@ -148,7 +146,7 @@ pub async fn take(
     session: &Session,
 ) -> Result<u64, Stop> {
     let mut promised = promised(&head.headers)?;
-    let limit = connection.spoken().body_bytes_max;
+    let limit = connection.spoken().max_body_size.0;
     let over = || {
         let detail = format!("the body has more than the {limit} bytes that this service takes");
         Stop::Body(StatusCode::PAYLOAD_TOO_LARGE, "too-large", detail)

@@ -3,7 +3,7 @@
 //! | Request | Body | Answer |
 //! |---|---|---|
 //! | `GET /tokens` | | `{"tokens": [TOKEN]}` |
-//! | `POST /tokens` | `{"name", "rights"?, "folder"?, "expires_at"?}` | 201, TOKEN with its `secret`, once |
+//! | `POST /tokens` | `{"name", "scope"?, "folder"?, "expires_at"?}` | 201, TOKEN with its `secret`, once |
 //! | `DELETE /tokens/NAME` | | 204 |
 //! | `GET /keys` | | `{"keys": [KEY]}` |
 //! | `POST /keys` | `{"key", "comment"?, "expires_at"?}` | 201, KEY |
@@ -13,7 +13,7 @@
 //! | `DELETE /sessions/ID` | | 204 |
 //! | `GET /openapi.json` | | all this, for tools |
 //!
-//! TOKEN is `{"name", "rights", "folder", "created_at", "expires_at"}` with the rights `read`, `upload` or `all`; KEY is
+//! TOKEN is `{"name", "scope", "folder", "created_at", "expires_at"}` with the scope `read`, `upload` or `all`; KEY is
 //! `{"id", "fingerprint", "key", "comment", "expires_at"}`; SESSION is `{"id", "node", "protocol", "from",
 //! "started_at", "credential", "browser"}`. Moments are RFC 3339, or null where there is none. Refusals are problem
 //! details, as those of the file API.
@@ -57,7 +57,7 @@ type Refusal = Box<Answer>;
 struct TokenWish {
     name: String,
     #[serde(default)]
-    rights: TokenRights,
+    scope: TokenRights,
     #[serde(default)]
     folder: String,
     expires_at: Option<String>,
@@ -169,7 +169,7 @@ fn account(connection: &Connection, live: &Live) -> Result<Arc<Object<Account>>,
 async fn make_token(connection: &Connection, live: &Live, body: &mut Incoming) -> Result<Answer, Refusal> {
     let wish: TokenWish = read(body).await?;
     let expires_at = moment(wish.expires_at.as_deref())?;
-    let new = new_token(&wish.name, wish.rights, &wish.folder, expires_at).map_err(refusal)?;
+    let new = new_token(&wish.name, wish.scope, &wish.folder, expires_at).map_err(refusal)?;
     let name = new.name.clone();
     let node = &connection.service.node;
     let made = node.authenticator.make_token(live.session(), &node.name, new).await;
@@ -199,7 +199,7 @@ async fn add_key(connection: &Connection, live: &Live, body: &mut Incoming) -> R
 }
 
 async fn end(connection: &Connection, live: &Live, id: &str) -> Result<Answer, Refusal> {
-    let id: SessionId = id.parse().map_err(|reason: String| malformed(&reason))?;
+    let id: SessionId = id.parse().map_err(|error| malformed(&format!("{error}")))?;
     match end_session(connection, live.session().account(), id).await {
         Ok(true) => Ok(answer::empty(StatusCode::NO_CONTENT)),
         Ok(false) => Err(refusal(NotOwn::Missing("You have no such session".to_owned()))),
@@ -287,7 +287,7 @@ fn ends(moment: Option<UnixMillis>) -> Value {
 fn show_token(token: &AccountToken) -> Value {
     json!({
         "name": token.name,
-        "rights": token.scope.rights,
+        "scope": token.scope.rights,
         "folder": String::from_utf8_lossy(token.scope.folder.as_bytes()),
         "created_at": token.created_at.to_rfc3339(),
         "expires_at": ends(token.expires_at),

@@ -32,7 +32,8 @@ pub fn new_token(
     folder: &str,
     expires_at: Option<UnixMillis>,
 ) -> Result<NewToken, NotOwn> {
-    let name = Name::parse(name.trim()).map_err(|error| NotOwn::Invalid(format!("The name {}", error.reason)))?;
+    let name =
+        Name::parse(name.trim()).map_err(|error| NotOwn::Invalid(error.to_string().replacen("the", "The", 1)))?;
     let folder = match folder {
         "" => "/",
         folder => folder,

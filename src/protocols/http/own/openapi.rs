@@ -102,7 +102,7 @@ fn token_wish() -> Value {
         "required": ["name"],
         "properties": {
             "name": of_type("string"),
-            "rights": rights(),
+            "scope": rights(),
             "folder": { "type": "string", "description": "Where it holds, and below; without it everywhere." },
             "expires_at": end(),
         },
@@ -127,7 +127,7 @@ fn schemas() -> Map<String, Value> {
     let time = || json!({ "type": "string", "format": "date-time" });
     let token = [
         ("name", text()),
-        ("rights", rights()),
+        ("scope", rights()),
         ("folder", text()),
         ("created_at", time()),
         ("expires_at", end()),

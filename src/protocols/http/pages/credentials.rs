@@ -202,12 +202,12 @@ pub(super) fn tokens(account: &Account, sent: &Query, body: &mut String) {
          <p class=\"note\" id=\"token-is\">What it is for: nightly upload, laptop.</p>",
         escape(&field(sent, "token"))
     );
-    let rights = TokenRights::ALL.map(|rights| (rights.word(), purpose(rights)));
+    let rights = TokenRights::ALL.map(|rights| (rights.as_str(), purpose(rights)));
     choice(
         "rights",
         "What it can do",
         rights,
-        &chosen(sent, "rights", TokenRights::All.word()),
+        &chosen(sent, "rights", TokenRights::All.as_str()),
         body,
     );
     let _ = write!(
@@ -274,7 +274,7 @@ pub(super) async fn change(connection: &Connection, head: &Parts, body: Incoming
 async fn make_token(own: &Own<'_>, sent: &Query) -> Answer {
     let node = &own.connection.service.node;
     let word = field(sent, "rights");
-    let rights = TokenRights::ALL.into_iter().find(|rights| rights.word() == word);
+    let rights = TokenRights::ALL.into_iter().find(|rights| rights.as_str() == word);
     let new = ends(sent, "token-ends", node.clock.now()).and_then(|expires_at| {
         let rights = rights.ok_or_else(|| NotOwn::Invalid("Choose what the token may do".to_owned()))?;
         new_token(&field(sent, "token"), rights, &field(sent, "folder"), expires_at)

@@ -7,7 +7,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::world::{Answer, TREE, World, basic, unchunked};
 use crate::catalog::pattern::{Scope, Syntax};
-use crate::catalog::{Account, Grant, Operation, Operations, Pattern, Reach, Restrictions};
+use crate::catalog::{Account, Grant, GrantScope, Operation, Operations, Pattern, Restrictions};
 use crate::path::VirtualPath;
 use crate::protocols::http::limits::{ARCHIVE_FORM_BYTES_MAX, ARCHIVE_PATHS_MAX, ARCHIVES_MAX};
 
@@ -162,7 +162,7 @@ async fn what_an_account_may_not_read_is_in_no_archive() {
     }
     write(&world, b"a/open/f.exe", b"x");
     let grant = |at: &[u8], allow, deny| Grant {
-        reach: Reach::Below(VirtualPath::parse(at).unwrap()),
+        reach: GrantScope::Below(VirtualPath::parse(at).unwrap()),
         allow,
         deny,
     };

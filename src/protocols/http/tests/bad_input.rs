@@ -6,6 +6,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::uploads::staged;
 use super::world::{TREE, World, basic};
+use crate::units::ByteSize;
+use crate::units::TimeSpan;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_path_that_leads_out_is_refused_in_every_encoding() {
@@ -107,7 +109,7 @@ async fn what_does_not_apply_is_405_and_what_is_not_there_404() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upload_that_breaks_off_or_is_too_long_leaves_nothing_behind() {
-    let world = World::new(|service| service.http.body_bytes_max = 100_000);
+    let world = World::new(|service| service.http.max_body_size = ByteSize(100_000));
     let proof = basic("alice", "secret");
     let head = format!("PUT {TREE}/f HTTP/1.1\r\nHost: h\r\nAuthorization: {proof}\r\n");
     let mut stream = world.connect().await;
@@ -211,9 +213,9 @@ fn walk(folder: &std::path::Path) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn who_says_nothing_or_takes_nothing_is_closed() {
     let world = World::new(|service| {
-        service.login_grace_seconds = 1;
-        service.http.header_seconds = 1;
-        service.http.body_idle_seconds = 2;
+        service.login_grace = TimeSpan::secs(1);
+        service.http.header_timeout = TimeSpan::secs(1);
+        service.http.body_idle = TimeSpan::secs(2);
     });
     for said in ["", "GET / HTTP/1.1\r\n", "PRI * HTTP/2.0\r\n\r\n"] {
         let mut stream = world.connect().await;
@@ -225,8 +227,8 @@ async fn who_says_nothing_or_takes_nothing_is_closed() {
     std::fs::write(world.file("big"), vec![0; 64 << 20]).unwrap();
     // Who asks is not to be closed before that.
     world.change_service(|service| {
-        service.login_grace_seconds = 60;
-        service.http.header_seconds = 60;
+        service.login_grace = TimeSpan::secs(60);
+        service.http.header_timeout = TimeSpan::secs(60);
     });
     let mut stream = world.connect().await;
     let proof = basic("alice", "secret");
@@ -244,9 +246,9 @@ async fn who_says_nothing_or_takes_nothing_is_closed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn who_waits_for_a_rate_of_ours_does_not_stand_still() {
     let world = World::new(|service| {
-        service.http.body_idle_seconds = 2;
-        service.restrictions.session_upload_rate = Some(60_000);
-        service.restrictions.session_download_rate = Some(60_000);
+        service.http.body_idle = TimeSpan::secs(2);
+        service.restrictions.session_upload_rate = Some(ByteSize(60_000));
+        service.restrictions.session_download_rate = Some(ByteSize(60_000));
     });
     // The second piece may pass four seconds after the first.
     let content = vec![b'x'; 300_000];

@@ -6,7 +6,7 @@ use tokio::io::AsyncWriteExt;
 
 use super::uploads::staged;
 use super::world::{Answer, TREE, World, basic};
-use crate::catalog::{Grant, Operation, Operations, Reach};
+use crate::catalog::{Grant, GrantScope, Operation, Operations};
 use crate::path::VirtualPath;
 
 /// Copies `/d` to `to`.
@@ -52,10 +52,10 @@ async fn a_copy_is_whole_here_and_on_another_storage_and_is_told_of_by_its_name(
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_of_which_one_file_is_refused_leaves_nothing() {
     let world = World::plain();
-    world.keep_interrupted();
+    world.keep_partial_uploads();
     tree(&world);
     let grant = |at: &[u8], allow, deny| Grant {
-        reach: Reach::Below(VirtualPath::parse(at).unwrap()),
+        reach: GrantScope::Below(VirtualPath::parse(at).unwrap()),
         allow,
         deny,
     };
@@ -120,7 +120,7 @@ async fn a_copy_for_which_there_is_no_room_leaves_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_whose_client_leaves_is_whole_or_leaves_nothing() {
     let world = World::plain();
-    world.keep_interrupted();
+    world.keep_partial_uploads();
     std::fs::create_dir(world.file("d")).unwrap();
     for entry in 0..300 {
         std::fs::write(world.file(&format!("d/{entry}")), b"x").unwrap();

@@ -6,7 +6,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::uploads::staged;
 use super::world::{TREE, World, basic};
-use crate::catalog::{Grant, Operation, Operations, Reach};
+use crate::catalog::{Grant, GrantScope, Operation, Operations};
 use crate::path::VirtualPath;
 use crate::protocols::http::limits::AT_ONCE_BYTES;
 
@@ -137,7 +137,7 @@ async fn who_lists_a_folder_without_its_last_slash_was_refused_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn conditions_keep_one_writer_from_undoing_another() {
     let world = World::plain();
-    world.keep_interrupted();
+    world.keep_partial_uploads();
     let only_new = [("If-None-Match", "*")];
     let first = world.ask("PUT", &at("/f"), &only_new, b"one").await;
     assert_eq!(first.status, 201);
@@ -224,7 +224,7 @@ async fn a_file_is_got_as_it_was_until_the_one_that_replaces_it_is_whole() {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_was_kept_of_a_broken_upload_is_no_file_and_in_the_way_of_none() {
     let world = World::plain();
-    world.keep_interrupted();
+    world.keep_partial_uploads();
     std::fs::create_dir(world.file("d")).unwrap();
     let (proof, half) = (basic("alice", "secret"), vec![b'x'; 1_000_000]);
     for (target, name) in [(at("/d/f"), "f"), ("/dav/d/g".to_owned(), "g")] {
@@ -262,8 +262,8 @@ async fn what_was_kept_of_a_broken_upload_is_no_file_and_in_the_way_of_none() {
 #[tokio::test(flavor = "multi_thread")]
 async fn folders_are_made_listed_by_pages_and_removed() {
     let world = World::plain();
-    assert_eq!(world.ask("POST", &at("/d?make-folder"), &[], b"").await.status, 201);
-    assert_eq!(world.ask("POST", &at("/d?make-folder"), &[], b"").await.status, 409);
+    assert_eq!(world.ask("POST", &at("/d?mkdir"), &[], b"").await.status, 201);
+    assert_eq!(world.ask("POST", &at("/d?mkdir"), &[], b"").await.status, 409);
     for n in 0..25 {
         std::fs::write(world.file(&format!("d/{n:02} é")), b"x").unwrap();
     }
@@ -300,7 +300,7 @@ async fn that_a_folder_is_there_is_told_without_reading_it() {
     std::fs::create_dir(world.file("d")).unwrap();
     world.change_alice(|alice| {
         alice.home.as_mut().unwrap().grants = Some(vec![Grant {
-            reach: Reach::Below(VirtualPath::root()),
+            reach: GrantScope::Below(VirtualPath::root()),
             allow: Operations::NONE.with(Operation::Write),
             deny: Operations::NONE,
         }]);
@@ -383,7 +383,7 @@ async fn what_is_moved_to_another_storage_is_there_whole_and_here_no_more() {
     assert!(left.status == 422 && left.text().contains("`/back/link`"), "{left:?}");
     world.change_alice(|alice| {
         alice.home.as_mut().unwrap().grants = Some(vec![Grant {
-            reach: Reach::Below(VirtualPath::root()),
+            reach: GrantScope::Below(VirtualPath::root()),
             allow: Operations::ALL,
             deny: Operations::NONE.with(Operation::Delete),
         }]);
@@ -466,8 +466,8 @@ async fn many_requests_go_over_one_connection() {
 async fn one_proof_on_many_connections_at_once_is_judged_once() {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let world = World::new(|service| {
-        service.unauthenticated_max = 100;
-        service.unauthenticated_per_address_max = 100;
+        service.max_unauthenticated = 100;
+        service.max_unauthenticated_per_address = 100;
     });
     std::fs::write(world.file("f"), b"0123456789").unwrap();
     let proof = basic("alice", "secret");

@@ -13,12 +13,13 @@ use tokio::time::timeout;
 
 use super::uploads::{begun, staged};
 use super::world::{TREE, World, basic};
-use crate::catalog::{Grant, Mount, Operation, Operations, Reach};
+use crate::catalog::{Grant, GrantScope, Mount, Operation, Operations};
 use crate::ids::Name;
 use crate::path::VirtualPath;
 use crate::protocols::http::limits::{HEAD_BYTES_MAX, JSON_BYTES_MAX, SORTED_MAX, STREAMS_MAX};
 use crate::protocols::tree;
 use crate::session::CloseReason;
+use crate::units::TimeSpan;
 
 const SOON: Duration = Duration::from_secs(60);
 
@@ -124,8 +125,8 @@ async fn forgets_what_was_mounted(world: &World, cookie: &str) {
     ] {
         world.change_alice(|alice| {
             alice.mounts = vec![Mount {
-                at: VirtualPath::parse(b"/d/000600x").unwrap(),
-                storage: Name::parse("disk").unwrap(),
+                path: VirtualPath::parse(b"/d/000600x").unwrap(),
+                storage: Name::parse("disk").unwrap().into(),
                 folder: VirtualPath::root(),
                 grants: None,
             }];
@@ -202,7 +203,7 @@ async fn an_answer_lists_so_many_refusals_and_no_more() {
     }
     world.change_alice(|alice| {
         alice.home.as_mut().unwrap().grants = Some(vec![Grant {
-            reach: Reach::Below(VirtualPath::root()),
+            reach: GrantScope::Below(VirtualPath::root()),
             allow: Operations::NONE.with(Operation::List).with(Operation::RemoveFolder),
             deny: Operations::NONE,
         }]);
@@ -312,7 +313,7 @@ async fn a_limit_on_sessions_holds_on_connections_that_are_older_than_it() {
     client.ready().await.unwrap();
     let first = client.send_request(get("/")).await.unwrap();
     assert_eq!(first.status(), StatusCode::OK);
-    world.change_service(|service| service.sessions_max = 1);
+    world.change_service(|service| service.max_sessions = 1);
     // Written otherwise, the same proof is another one.
     let mut other = get("/");
     let proof = basic("alice", "secret").replacen("Basic", "BASIC", 1);
@@ -325,7 +326,7 @@ async fn a_limit_on_sessions_holds_on_connections_that_are_older_than_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_service_that_has_all_its_connections_takes_no_other_until_one_ends() {
-    let world = World::new(|service| service.connections_max = 1);
+    let world = World::new(|service| service.max_connections = 1);
     let mut client = http2(&world).await;
     let signed_in = client.send_request(get("/")).await.unwrap();
     assert_eq!(signed_in.status(), StatusCode::OK);
@@ -346,8 +347,8 @@ async fn a_service_that_has_all_its_connections_takes_no_other_until_one_ends() 
 #[tokio::test(flavor = "multi_thread")]
 async fn who_takes_nothing_is_closed_though_it_answers_every_ping() {
     let world = World::new(|service| {
-        service.http.header_seconds = 1;
-        service.http.body_idle_seconds = 3;
+        service.http.header_timeout = TimeSpan::secs(1);
+        service.http.body_idle = TimeSpan::secs(3);
     });
     std::fs::write(world.file("big"), vec![0; 64 << 20]).unwrap();
     let mut client = http2(&world).await;
@@ -359,8 +360,8 @@ async fn who_takes_nothing_is_closed_though_it_answers_every_ping() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_connection_on_which_nothing_more_is_asked_ends() {
     let world = World::new(|service| {
-        service.idle_seconds = 2;
-        service.http.header_seconds = 60;
+        service.idle = TimeSpan::secs(2);
+        service.http.header_timeout = TimeSpan::secs(60);
     });
     let proof = basic("alice", "secret");
     let request = format!("HEAD {TREE}/ HTTP/1.1\r\nHost: h\r\nAuthorization: {proof}\r\n\r\n");

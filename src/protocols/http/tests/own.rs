@@ -34,8 +34,8 @@ async fn a_token_does_what_it_was_made_for_and_nothing_else() {
     std::fs::create_dir_all(world.file("in/deep")).unwrap();
     std::fs::write(world.file("in/old"), b"old").unwrap();
     std::fs::write(world.file("secret"), b"secret").unwrap();
-    let upload = token(&world, json!({"name": "up", "rights": "upload", "folder": "/in"})).await;
-    let read = token(&world, json!({"name": "read", "rights": "read", "folder": "/in"})).await;
+    let upload = token(&world, json!({"name": "up", "scope": "upload", "folder": "/in"})).await;
+    let read = token(&world, json!({"name": "read", "scope": "read", "folder": "/in"})).await;
     let all = token(&world, json!({"name": "all"})).await;
     for (secret, method, target, status) in [
         (&upload, "PUT", "/api/files/v1/tree/in/new", 201),
@@ -113,7 +113,7 @@ async fn tokens_and_keys_are_listed_and_deleted_and_a_secret_is_shown_once() {
     let list = world.ask("GET", &format!("{OWN}/tokens"), &[], b"").await;
     let shown = &list.json()["tokens"][0];
     assert_eq!(
-        (&shown["name"], &shown["rights"], &shown["folder"]),
+        (&shown["name"], &shown["scope"], &shown["folder"]),
         (&json!("a & b"), &json!("all"), &json!("/"))
     );
     assert_eq!(shown["expires_at"], "2100-01-01T00:00:00.000Z");
@@ -154,7 +154,7 @@ async fn what_cannot_be_is_refused_with_the_reason_and_without_what_was_sent() {
             "past",
         ),
         ("/tokens", json!({"name": "x", "expires_at": "soon"}), 422, "not a time"),
-        ("/tokens", json!({"name": "x", "rights": "planted"}), 400, "line 1"),
+        ("/tokens", json!({"name": "x", "scope": "planted"}), 400, "line 1"),
         ("/tokens", json!({"name": "x", "may": "planted"}), 400, "line 1"),
         ("/tokens", json!(["planted"]), 400, "line 1"),
         (
@@ -198,7 +198,7 @@ async fn a_program_changes_a_password_also_one_that_must_be_changed() {
             .status,
         200
     );
-    world.change_alice(|alice| alice.fixed = vec![OwnCredential::Password]);
+    world.change_alice(|alice| alice.locked_credentials = vec![OwnCredential::Password]);
     let again = renew(&world, "a new secret", "another one").await;
     assert_eq!(
         (again.status, again.text().contains("only an administrator")),
@@ -288,7 +288,7 @@ async fn a_person_keeps_keys_tokens_and_sessions_on_the_accounts_page() {
         by(&world, &format!("Bearer {secret}"), "GET", TREE, b"").await.status,
         401
     );
-    world.change_alice(|alice| alice.fixed = OwnCredential::ALL.to_vec());
+    world.change_alice(|alice| alice.locked_credentials = OwnCredential::ALL.to_vec());
     let fixed = get(&world, "/account", &cookie).await.text();
     assert!(!fixed.contains("/account/keys") && !fixed.contains("/account/tokens") && !fixed.contains("new-password"));
     assert_eq!(fixed.matches("An administrator keeps the").count(), 3, "{fixed}");

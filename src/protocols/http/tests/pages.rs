@@ -1,10 +1,11 @@
 //! Web sessions and pages, asked as a browser asks and as one who forges does.
 
 use crate::auth;
-use crate::catalog::{Account, Grant, Operation, Operations, Reach};
+use crate::catalog::{Account, Grant, GrantScope, Operation, Operations};
 use crate::path::VirtualPath;
 use crate::protocols::http::limits::SEARCHED_FOLDERS_MAX;
 use crate::protocols::http::pages::html::POLICY;
+use crate::units::TimeSpan;
 
 use super::world::{Answer, TREE, World};
 
@@ -127,7 +128,7 @@ async fn a_cookie_ends_with_whatever_it_stood_on() {
         ("must change it", |alice| alice.password_state.must_change = true),
         ("disabled", |alice| alice.enabled = false),
         ("other sources", |alice| {
-            alice.sources = vec!["192.0.2.0/24".parse().unwrap()]
+            alice.allowed_networks = vec!["192.0.2.0/24".parse().unwrap()]
         }),
     ];
     for (what, change) in changes {
@@ -143,7 +144,7 @@ async fn a_cookie_ends_with_whatever_it_stood_on() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cookie_that_is_not_ours_or_too_old_opens_nothing() {
-    let world = World::new(|service| service.http.web_session_seconds = 0);
+    let world = World::new(|service| service.http.web_session = TimeSpan::secs(0));
     let expired = cookie(&world).await;
     assert_eq!(get(&world, "/files/", &expired).await.status, 401, "expired");
     let world = World::plain();
@@ -406,7 +407,7 @@ async fn what_an_account_may_not_do_is_not_offered() {
         let reads = Operations::NONE.with(Operation::Read).with(Operation::List);
         let home = alice.home.as_mut().unwrap();
         let grant = |at: &[u8], allow, deny| Grant {
-            reach: Reach::Below(VirtualPath::parse(at).unwrap()),
+            reach: GrantScope::Below(VirtualPath::parse(at).unwrap()),
             allow,
             deny,
         };

@@ -6,6 +6,7 @@ use base64::engine::general_purpose::STANDARD;
 use tokio::io::AsyncWriteExt;
 
 use super::world::{Answer, World, basic};
+use crate::units::ByteSize;
 
 const UPLOADS: &str = "/api/files/v1/uploads";
 const VERSION: (&str, &str) = ("Tus-Resumable", "1.0.0");
@@ -103,7 +104,7 @@ async fn a_script_whose_web_session_is_over_is_not_made_to_ask_for_a_password() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_does_not_fit_is_refused_and_nothing_of_it_counts() {
-    let world = World::new(|service| service.http.body_bytes_max = 1000);
+    let world = World::new(|service| service.http.max_body_size = ByteSize(1000));
     let at = begun(&world, "/f", 10).await;
     assert_eq!(patch(&world, &at, 0, &[], b"0123").await.status, 204);
     for (offset, more, body, status) in [

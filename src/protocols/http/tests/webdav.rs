@@ -6,7 +6,7 @@ use tokio::io::AsyncWriteExt;
 
 use super::uploads::staged;
 use super::world::{World, basic};
-use crate::catalog::{Grant, Operation, Operations, Reach};
+use crate::catalog::{Grant, GrantScope, Operation, Operations};
 use crate::path::VirtualPath;
 
 const HOST: &str = "http://files.example.org";
@@ -204,7 +204,7 @@ async fn to_replace_what_the_account_may_not_remove_is_refused_and_changes_nothi
     world.change_alice(|alice| {
         let allow = Operation::ALL.into_iter().filter(|one| *one != Operation::Delete);
         alice.home.as_mut().unwrap().grants = Some(vec![Grant {
-            reach: Reach::Below(VirtualPath::root()),
+            reach: GrantScope::Below(VirtualPath::root()),
             allow: allow.collect(),
             deny: Operations::NONE,
         }]);
@@ -324,7 +324,7 @@ async fn who_may_not_rename_copies_over_a_folder_all_the_same() {
     world.change_alice(|alice| {
         let allow = Operation::ALL.into_iter().filter(|one| *one != Operation::Rename);
         alice.home.as_mut().unwrap().grants = Some(vec![Grant {
-            reach: Reach::Below(VirtualPath::root()),
+            reach: GrantScope::Below(VirtualPath::root()),
             allow: allow.collect(),
             deny: Operations::NONE,
         }]);

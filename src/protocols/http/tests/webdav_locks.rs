@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 
 use super::world::{World, basic};
-use crate::catalog::{Grant, Operation, Operations, Reach};
+use crate::catalog::{Grant, GrantScope, Operation, Operations};
 use crate::path::VirtualPath;
 use crate::protocols::http::limits::LOCKS_TOLD_MAX;
 
@@ -109,7 +109,7 @@ async fn a_lock_in_the_way_is_named_to_who_may_look_there_alone() {
     for (deny, named) in [(Operations::NONE, "/dav/d/closed/plan"), (Operations::ALL, "/dav/d")] {
         world.change_alice(|alice| {
             let grant = |at: &[u8], allow, deny| Grant {
-                reach: Reach::Below(VirtualPath::parse(at).unwrap()),
+                reach: GrantScope::Below(VirtualPath::parse(at).unwrap()),
                 allow,
                 deny,
             };
@@ -133,12 +133,12 @@ async fn what_is_gone_of_a_folder_is_locked_no_more_and_what_stays_is() {
     world.change_alice(|alice| {
         alice.home.as_mut().unwrap().grants = Some(vec![
             Grant {
-                reach: Reach::Below(VirtualPath::root()),
+                reach: GrantScope::Below(VirtualPath::root()),
                 allow: Operations::ALL,
                 deny: Operations::NONE,
             },
             Grant {
-                reach: Reach::Below(VirtualPath::parse(b"/d/kept").unwrap()),
+                reach: GrantScope::Below(VirtualPath::parse(b"/d/kept").unwrap()),
                 allow: Operations::NONE,
                 deny: Operations::NONE.with(Operation::Delete),
             },
@@ -269,7 +269,7 @@ async fn who_may_only_read_locks_nothing_by_way_of_a_link_either() {
     std::os::unix::fs::symlink("../f", world.file("own/file")).unwrap();
     std::os::unix::fs::symlink("..", world.file("own/all")).unwrap();
     let grant = |at: &[u8], allow| Grant {
-        reach: Reach::Below(VirtualPath::parse(at).unwrap()),
+        reach: GrantScope::Below(VirtualPath::parse(at).unwrap()),
         allow,
         deny: Operations::NONE,
     };

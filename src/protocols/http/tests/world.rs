@@ -15,8 +15,8 @@ use tokio::net::TcpStream;
 use crate::auth::{self, Authenticator, ChangeOwnAccount, NotWritten, OwnChange};
 use crate::catalog::testing::object;
 use crate::catalog::{
-    Account, Durability, Grant, Mount, Object, Operations, Reach, Service, ServiceKind, Settings, Storage, Throttle,
-    View, ViewSource,
+    Account, Durability, Grant, GrantScope, Mount, Object, Operations, Service, ServiceKind, Settings, Storage,
+    Throttle, View, ViewSource,
 };
 use crate::clock::Clock;
 use crate::events::Journal;
@@ -26,6 +26,7 @@ use crate::path::VirtualPath;
 use crate::protocols::Node;
 use crate::protocols::http::HttpService;
 use crate::session::Registry;
+use crate::units::ByteSize;
 use crate::vfs::Vfs;
 
 pub(super) const TREE: &str = "/api/files/v1/tree";
@@ -66,11 +67,11 @@ fn name(text: &str) -> Name {
 
 fn storage(folder: &TempDir) -> Storage {
     Storage {
-        root: folder.path().as_os_str().as_encoded_bytes().to_vec(),
+        root: folder.path().display().to_string(),
         durability: Durability::Strict,
-        keep_interrupted: false,
-        reserve_bytes: 0,
-        ignores_case: false,
+        keep_partial_uploads: false,
+        reserve: ByteSize(0),
+        case_insensitive: false,
     }
 }
 
@@ -79,8 +80,8 @@ fn alice() -> Account {
         enabled: true,
         password: Some(auth::hash_password("secret").unwrap()),
         home: Some(Mount {
-            at: VirtualPath::root(),
-            storage: name("disk"),
+            path: VirtualPath::root(),
+            storage: name("disk").into(),
             folder: VirtualPath::root(),
             grants: None,
         }),
@@ -212,13 +213,13 @@ impl World {
     }
 
     /// What comes of interrupted uploads is kept from now on, as it is unless a storage says otherwise.
-    pub(super) fn keep_interrupted(&self) {
-        self.change_storage(|storage| storage.keep_interrupted = true);
+    pub(super) fn keep_partial_uploads(&self) {
+        self.change_storage(|storage| storage.keep_partial_uploads = true);
     }
 
     /// The storage has no room from now on.
     pub(super) fn fill(&self) {
-        self.change_storage(|storage| storage.reserve_bytes = u64::MAX);
+        self.change_storage(|storage| storage.reserve = ByteSize(u64::MAX));
     }
 
     fn change_storage(&self, change: impl FnOnce(&mut Storage)) {
@@ -240,11 +241,11 @@ impl World {
         drop(latest);
         self.change_alice(|alice| {
             alice.mounts = vec![Mount {
-                at: VirtualPath::parse(b"/other").unwrap(),
-                storage: name("other"),
+                path: VirtualPath::parse(b"/other").unwrap(),
+                storage: name("other").into(),
                 folder: VirtualPath::root(),
                 grants: Some(vec![Grant {
-                    reach: Reach::Below(VirtualPath::root()),
+                    reach: GrantScope::Below(VirtualPath::root()),
                     allow: Operations::ALL,
                     deny: Operations::NONE,
                 }]),

@@ -10,6 +10,8 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
 use super::{World, connected, name, object, run};
+use crate::units::ByteSize;
+use crate::units::TimeSpan;
 
 const LATE: Duration = Duration::from_millis(100);
 /// Bytes that it sends: several times what can be under way.
@@ -50,7 +52,7 @@ async fn what_is_under_way_when_new_keys_are_agreed_on_does_not_end_the_connecti
     let mut world = World::new();
     world.change(|view| {
         let mut spec = view.services.get("sftp").unwrap().spec.clone();
-        spec.ssh.rekey_bytes = SENT as u64 / 2;
+        spec.ssh.rekey_size = ByteSize(SENT as u64 / 2);
         view.services.insert(name("sftp"), object("sftp", spec));
     });
     world.port = far_from(world.port, Arc::default()).await;
@@ -66,7 +68,7 @@ async fn who_takes_no_new_keys_and_asks_for_channels_without_end_is_cut_off() {
     let mut world = World::new();
     world.change(|view| {
         let mut spec = view.services.get("sftp").unwrap().spec.clone();
-        spec.ssh.rekey_seconds = 2;
+        spec.ssh.rekey_interval = TimeSpan::secs(2);
         view.services.insert(name("sftp"), object("sftp", spec));
     });
     let dead = Arc::new(AtomicBool::new(false));

@@ -8,6 +8,7 @@ use tokio::process::Child;
 use tokio::time::timeout;
 
 use super::*;
+use crate::units::ByteSize;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -185,7 +186,7 @@ async fn a_disk_that_fills_up_in_a_copy_is_told_and_nothing_is_published() {
         let world = World::new();
         world.change(|view| {
             let mut spec = view.storages.get("disk").unwrap().spec.clone();
-            spec.keep_interrupted = keep;
+            spec.keep_partial_uploads = keep;
             view.storages.insert(name("disk"), object("disk", spec));
         });
         std::fs::write(world.on_disk("f"), b"before").unwrap();
@@ -217,7 +218,7 @@ async fn a_copy_for_which_there_is_no_room_is_refused_before_its_first_byte() {
     let world = World::new();
     world.change(|view| {
         let mut spec = view.storages.get("disk").unwrap().spec.clone();
-        spec.reserve_bytes = u64::MAX / 2;
+        spec.reserve = ByteSize(u64::MAX / 2);
         view.storages.insert(name("disk"), object("disk", spec));
     });
     std::fs::write(world.path().join("local"), b"content").unwrap();

@@ -317,7 +317,7 @@ mod tests {
             ("2107-12-31T23:59:58Z", (0xBF7D, 0xFF9F)),
             ("2200-01-01T00:00:00Z", (0xBF7D, 0xFF9F)),
         ] {
-            assert_eq!(UnixMillis::from_rfc3339(text).map(dos), Ok(expected), "{text}");
+            assert_eq!(UnixMillis::from_rfc3339(text).map(dos).ok(), Some(expected), "{text}");
         }
         assert_eq!(
             (dos(UnixMillis(i64::MIN)), dos(UnixMillis(i64::MAX))),

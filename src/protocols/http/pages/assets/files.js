@@ -51,7 +51,7 @@ export async function makeFolder(folder) {
     done: async (name) => {
       const path = `${folder}/${encodeName(name)}`;
       try {
-        await ask('POST', `${TREE}${path}?make-folder`);
+        await ask('POST', `${TREE}${path}?mkdir`);
       } catch (error) {
         throw worded(error, name);
       }

@@ -234,7 +234,7 @@ export class Queue extends EventTarget {
 
   async #makeFolder(path) {
     try {
-      await ask('POST', `${TREE}${path}?make-folder`);
+      await ask('POST', `${TREE}${path}?mkdir`);
       return true;
     } catch (error) {
       if (error.word === 'exists') return false;

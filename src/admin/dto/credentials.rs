@@ -1,0 +1,166 @@
+//! Request fields that carry credentials, shared by the extensions of several kinds.
+
+use std::borrow::Cow;
+
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use serde::{Deserialize, Deserializer};
+use zeroize::Zeroizing;
+
+use super::{Export, Request};
+use crate::admin::problem::{Problem, ProblemKind};
+use crate::admin::{border, limits};
+use crate::catalog::PasswordHash;
+
+/// A secret string in a request. It is wiped when dropped.
+#[derive(Default)]
+pub(super) struct Plaintext(pub Zeroizing<String>);
+
+impl<'de> Deserialize<'de> for Plaintext {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        String::deserialize(deserializer).map(|text| Self(Zeroizing::new(text)))
+    }
+}
+
+impl JsonSchema for Plaintext {
+    fn schema_name() -> Cow<'static, str> {
+        "Plaintext".into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        json_schema!({ "type": "string", "writeOnly": true, "x-secret": true, "x-flag": false })
+    }
+}
+
+/// A field that keeps its current value if it is omitted, and is cleared by null.
+pub(super) enum Update<T> {
+    Keep,
+    Clear,
+    Set(T),
+}
+
+#[expect(clippy::derivable_impls, reason = "the derive would require `T: Default`")]
+impl<T> Default for Update<T> {
+    fn default() -> Self {
+        Self::Keep
+    }
+}
+
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for Update<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Option::deserialize(deserializer).map(|value| value.map_or(Self::Clear, Self::Set))
+    }
+}
+
+impl<T: JsonSchema> JsonSchema for Update<T> {
+    fn schema_name() -> Cow<'static, str> {
+        format!("Update-{}", T::schema_name()).into()
+    }
+
+    fn schema_id() -> Cow<'static, str> {
+        format!("Update<{}>", T::schema_id()).into()
+    }
+
+    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
+        let mut schema = T::json_schema(generator);
+        schema.insert("x-keep".into(), true.into());
+        schema.insert("x-optional".into(), true.into());
+        schema
+    }
+}
+
+/// The SHA-256 of a token, as an export with credentials has it.
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct TokenHash(
+    #[serde(with = "hex")]
+    #[schemars(with = "String", length(equal = 64), extend("pattern" = "^[0-9A-Fa-f]{64}$", "x-flag" = false))]
+    pub [u8; 32],
+);
+
+/// What a request says about a password.
+pub(super) enum Password {
+    Keep,
+    /// Null, or an imported hash.
+    Replace(Option<PasswordHash>),
+    New(Zeroizing<String>),
+}
+
+impl Request<'_> {
+    /// Fails unless the caller is an owner. `what` says what the field `field` imports.
+    pub(super) fn require_owner(&self, field: &str, what: &str) -> Result<(), Problem> {
+        if self.context.owner {
+            return Ok(());
+        }
+        let detail = format!("`{}.{field}` imports {what}, which only an owner may", self.path);
+        Err(Problem::new(ProblemKind::Forbidden, detail))
+    }
+
+    /// Interprets the fields `password` and `password_hash`.
+    pub(super) fn password(
+        &self,
+        password: Update<Plaintext>,
+        hash: Option<Plaintext>,
+        min_bytes: usize,
+    ) -> Result<Password, Problem> {
+        if hash.is_some() || !matches!(password, Update::Keep) {
+            // The password policy must come from a confirmed view.
+            self.context.reject_if_quick()?;
+        }
+        if let Some(Plaintext(hash)) = hash {
+            self.require_owner("password_hash", "a password's hash")?;
+            if matches!(password, Update::Set(_)) {
+                return Err(self.invalid("password_hash", "conflicts with `password`; give one of the two"));
+            }
+            let hash = border::password_hash(&hash).map_err(|error| self.invalid("password_hash", error))?;
+            return Ok(Password::Replace(Some(hash)));
+        }
+        let max_bytes = limits::PASSWORD_BYTES_MAX;
+        match password {
+            Update::Keep => Ok(Password::Keep),
+            Update::Clear => Ok(Password::Replace(None)),
+            Update::Set(Plaintext(text)) if !(min_bytes..=max_bytes).contains(&text.len()) => {
+                Err(self.invalid("password", format!("must have from {min_bytes} to {max_bytes} bytes")))
+            }
+            Update::Set(Plaintext(text)) if text.contains(['\0', '\n', '\r']) => {
+                Err(self.invalid("password", "contains a line break or a NUL, which no client could send"))
+            }
+            Update::Set(Plaintext(text)) => Ok(Password::New(text)),
+        }
+    }
+
+    /// Returns the hash to store, given the `current` one.
+    pub(super) fn password_hash(
+        &mut self,
+        password: Password,
+        current: Option<&PasswordHash>,
+    ) -> Result<Option<PasswordHash>, Problem> {
+        match password {
+            Password::Keep => {
+                self.kept = true;
+                Ok(current.cloned())
+            }
+            Password::Replace(hash) => Ok(hash),
+            Password::New(text) => {
+                self.context.count_expensive()?;
+                crate::auth::hash_password(&text).map(Some).map_err(internal)
+            }
+        }
+    }
+}
+
+impl Export {
+    /// Adds the password hash, or records that it is omitted.
+    pub(super) fn password(&mut self, hash: Option<&PasswordHash>) {
+        match (hash, self.with_credentials) {
+            (Some(hash), true) => self.set("password_hash", hash),
+            (Some(_), false) => self.omitted.push("password".to_owned()),
+            // Explicit, or a password on the target cluster would be kept.
+            (None, true) => self.set("password", ()),
+            (None, false) => {}
+        }
+    }
+}
+
+/// Reports a failure of cryptography or of the random number generator.
+pub(super) fn internal(error: impl ToString) -> Problem {
+    Problem::new(ProblemKind::Internal, error.to_string())
+}

@@ -1,0 +1,325 @@
+//! Parses the credentials of an account: its password, SSH keys and tokens.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::admin::border::{self, fingerprint};
+use crate::admin::dto::credentials::{Password, Plaintext, TokenHash, Update};
+use crate::admin::dto::{Export, Extension, Request};
+use crate::admin::problem::Problem;
+use crate::auth::algorithms::DSA;
+use crate::auth::{parse_users_key, rules};
+use crate::catalog::limits::{FORMER_PASSWORDS_MAX, KEYS_MAX, TEXT_BYTES_MAX, TOKENS_MAX};
+use crate::catalog::{Account, AccountToken, AuthorizedKey, PasswordState, TokenRights, TokenScope};
+use crate::clock::UnixMillis;
+use crate::ids::Name;
+use crate::path::VirtualPath;
+
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default)]
+pub(in crate::admin::dto) struct Input {
+    /// A new password, which must satisfy the password policy. Omit it to keep the current one; null removes it.
+    password: Update<Plaintext>,
+    /// A password hash from an export. Only owners may set it.
+    password_hash: Option<Plaintext>,
+    /// Require a password change at the next login.
+    password_must_change: Option<bool>,
+    /// The password's age and history, from an export. Only owners may set it.
+    #[schemars(extend("writeOnly" = true, "x-flag" = false))]
+    password_state: Option<PasswordHistory>,
+    /// Authorized SSH public keys.
+    #[schemars(length(max = KEYS_MAX), extend("default" = [], "x-flag" = false, "x-verbatim" = true))]
+    keys: Vec<ShortForm<KeyInput>>,
+    /// The tokens to keep; the others are deleted. Omit it to keep all. Only the account itself creates tokens.
+    #[schemars(extend("maxItems" = TOKENS_MAX, "x-flag" = false))]
+    tokens: Update<Vec<ShortForm<TokenInput>>>,
+}
+
+/// An object, or a string that stands for its only required field.
+#[derive(Deserialize, JsonSchema)]
+#[serde(untagged)]
+enum ShortForm<T> {
+    Short(String),
+    Full(T),
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct PasswordHistory {
+    /// When the password was set.
+    changed_at: Option<UnixMillis>,
+    /// Hashes of previous passwords, newest first.
+    #[serde(default)]
+    #[schemars(length(max = FORMER_PASSWORDS_MAX))]
+    former: Vec<String>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct KeyInput {
+    /// One line of an `authorized_keys` file, without options.
+    key: String,
+    /// The default is the comment in the line.
+    #[schemars(extend("default" = ""))]
+    comment: Option<String>,
+    /// The key is rejected after this time.
+    expires_at: Option<UnixMillis>,
+    #[serde(rename = "fingerprint")]
+    #[schemars(extend("readOnly" = true))]
+    _fingerprint: Option<String>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct TokenInput {
+    #[serde(flatten)]
+    token: TokenFields,
+    /// The hash of the secret, from an export. Only owners may set it.
+    secret_hash: Option<TokenHash>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+struct TokenFields {
+    name: Name,
+    /// What the token may do, within the account's permissions.
+    #[serde(default)]
+    scope: TokenRights,
+    /// The token works only in this folder.
+    #[serde(default)]
+    folder: VirtualPath,
+    created_at: Option<UnixMillis>,
+    expires_at: Option<UnixMillis>,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(in crate::admin::dto) struct Output {
+    /// Whether a password is set.
+    password_set: bool,
+    /// Whether the password must be changed at the next login.
+    password_must_change: bool,
+    /// When the password was set.
+    password_changed_at: Option<UnixMillis>,
+    /// Authorized SSH public keys.
+    keys: Vec<KeyOutput>,
+    /// The tokens that the account has created.
+    tokens: Vec<TokenFields>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct KeyOutput {
+    #[serde(flatten)]
+    key: AuthorizedKey,
+    /// The SHA-256 fingerprint of the key.
+    fingerprint: String,
+}
+
+impl Extension for Account {
+    type Input = Input;
+    type Output = Output;
+    const QUICK: bool = true;
+
+    fn build(input: Input, request: &mut Request<'_>) -> Result<Self, Problem> {
+        let mut account: Self = request.parse()?;
+        let context = request.context;
+        let current = context.view.accounts.get(&request.key.name);
+        let current = current.as_ref().map(|object| &object.spec);
+        account.keys = parse_keys(input.keys, current, request)?;
+        account.tokens = parse_tokens(input.tokens, current, request)?;
+
+        let password = match request.password(input.password, input.password_hash, 1)? {
+            Password::New(text) if is_current_password(&text, current, request)? => Password::Keep,
+            password => password,
+        };
+        let previous = current.and_then(|current| current.password.as_ref());
+        account.password = request.password_hash(password, previous)?;
+        let mut state = current
+            .map(|current| current.password_state.clone())
+            .unwrap_or_default();
+        if account.password.as_ref() != previous {
+            state = state.renewed(previous, context.now, context.view.settings().passwords.history_count);
+            state.changed_at = state.changed_at.filter(|_| account.password.is_some());
+        }
+        if let Some(history) = input.password_state {
+            import_history(history, &mut state, request)?;
+        }
+        state.must_change = input.password_must_change.unwrap_or(state.must_change);
+        account.password_state = state;
+        Ok(account)
+    }
+
+    fn output(&self) -> Output {
+        let key = |key: &AuthorizedKey| KeyOutput {
+            fingerprint: fingerprint(&key.key),
+            key: key.clone(),
+        };
+        let token = |token: &AccountToken| TokenFields {
+            name: token.name.clone(),
+            scope: token.scope.rights,
+            folder: token.scope.folder.clone(),
+            created_at: Some(token.created_at),
+            expires_at: token.expires_at,
+        };
+        Output {
+            password_set: self.password.is_some(),
+            password_must_change: self.password_state.must_change,
+            password_changed_at: self.password_state.changed_at,
+            keys: self.keys.iter().map(key).collect(),
+            tokens: self.tokens.iter().map(token).collect(),
+        }
+    }
+
+    fn export(&self, export: &mut Export) {
+        export.password(self.password.as_ref());
+        let state = &self.password_state;
+        if let (true, Some(spec)) = (export.with_credentials, &mut export.spec) {
+            spec["password_state"] = json!({ "changed_at": state.changed_at, "former": state.former });
+            for (index, token) in self.tokens.iter().enumerate() {
+                spec["tokens"][index]["secret_hash"] = hex::encode(token.secret_hash).into();
+            }
+            return;
+        }
+        export.remove("tokens");
+        if !self.tokens.is_empty() {
+            export.omitted.push("tokens".to_owned());
+        }
+        if !state.must_change {
+            export.remove("password_must_change");
+        }
+    }
+
+    fn credentials(&self) -> Option<Vec<(&'static str, Option<&[u8]>)>> {
+        Some(vec![("password", self.password.as_ref().map(|hash| hash.0.as_bytes()))])
+    }
+}
+
+/// Checks `password` against the policy. If the policy forbids reuse, the current password is still accepted, so that a
+/// request can be repeated; this function then returns true.
+fn is_current_password(password: &str, current: Option<&Account>, request: &Request<'_>) -> Result<bool, Problem> {
+    let policy = request.context.view.settings().passwords;
+    let complaints = rules::complaints(&policy, password, request.key.name.as_str());
+    if !complaints.is_empty() {
+        return Err(request.invalid("password", complaints.join("; it ")));
+    }
+    let Some(current) = current.filter(|_| policy.history_count > 0) else {
+        return Ok(false);
+    };
+    for hash in rules::earlier(&policy, current) {
+        request.context.count_expensive()?;
+        if rules::is_hashed_as(password, hash) {
+            let is_current = Some(hash) == current.password.as_ref();
+            return is_current
+                .then_some(true)
+                .ok_or_else(|| request.invalid("password", rules::used_before(&policy)));
+        }
+    }
+    Ok(false)
+}
+
+fn import_history(history: PasswordHistory, state: &mut PasswordState, request: &Request<'_>) -> Result<(), Problem> {
+    request.require_owner("password_state", "the hashes of former passwords")?;
+    let parse = |(index, hash): (usize, &String)| {
+        border::password_hash(hash).map_err(|error| request.invalid(&format!("password_state.former[{index}]"), error))
+    };
+    state.former = history.former.iter().enumerate().map(parse).collect::<Result<_, _>>()?;
+    state.changed_at = history.changed_at;
+    Ok(())
+}
+
+fn parse_keys(
+    input: Vec<ShortForm<KeyInput>>,
+    current: Option<&Account>,
+    request: &Request<'_>,
+) -> Result<Vec<AuthorizedKey>, Problem> {
+    let mut keys: Vec<AuthorizedKey> = Vec::new();
+    for (index, item) in input.into_iter().enumerate() {
+        let invalid = |field: &str, reason: &str| request.invalid(&format!("keys[{index}]{field}"), reason);
+        let (line, comment, expires_at) = match item {
+            ShortForm::Short(line) => (line, None, None),
+            ShortForm::Full(item) => (item.key, item.comment, item.expires_at),
+        };
+        let (key, comment_in_line) = parse_users_key(&line, accepts_dsa(&line, current, request))
+            .map_err(|error| invalid(".key", &format!("is not acceptable: {error}")))?;
+        let comment = comment.unwrap_or(comment_in_line);
+        if comment.len() > TEXT_BYTES_MAX {
+            let reason = format!("has {} bytes, over the limit of {TEXT_BYTES_MAX}", comment.len());
+            return Err(invalid(".comment", &reason));
+        }
+        if comment.contains(char::is_control) {
+            return Err(invalid(".comment", "contains a control character"));
+        }
+        if keys.iter().any(|earlier| earlier.key == key) {
+            return Err(invalid("", "is already in the list"));
+        }
+        keys.push(AuthorizedKey {
+            key,
+            comment,
+            expires_at,
+        });
+    }
+    Ok(keys)
+}
+
+/// A DSA key is accepted if a service allows DSA, or if the account already has it. In the second case it authenticates
+/// no one, but must not block other changes to the account.
+fn accepts_dsa(line: &str, current: Option<&Account>, request: &Request<'_>) -> bool {
+    let context = request.context;
+    let by_service = || {
+        !context.quick
+            && context
+                .view
+                .services
+                .values()
+                .any(|service| service.spec.ssh.legacy_dsa)
+    };
+    let has = |key: &str| current.is_some_and(|account| account.keys.iter().any(|known| known.key == key));
+    line.trim_start().starts_with(DSA)
+        && (context.legacy_dsa || by_service() || parse_users_key(line, true).is_ok_and(|(key, _)| has(&key)))
+}
+
+fn parse_tokens(
+    input: Update<Vec<ShortForm<TokenInput>>>,
+    current: Option<&Account>,
+    request: &mut Request<'_>,
+) -> Result<Vec<AccountToken>, Problem> {
+    let current = current.map(|account| &*account.tokens).unwrap_or_default();
+    let input = match input {
+        Update::Keep => {
+            request.kept = true;
+            return Ok(current.to_vec());
+        }
+        Update::Clear => Vec::new(),
+        Update::Set(input) => input,
+    };
+    let mut tokens: Vec<AccountToken> = Vec::new();
+    for (index, item) in input.into_iter().enumerate() {
+        let field = format!("tokens[{index}]");
+        let existing = |name: &str| {
+            let reason = "is no token of this account; only the account itself creates one";
+            let found = current.iter().find(|token| token.name.as_str() == name);
+            found.cloned().ok_or_else(|| request.invalid(&field, reason))
+        };
+        let token = match item {
+            ShortForm::Short(name) => existing(&name)?,
+            ShortForm::Full(TokenInput { token, secret_hash }) => match secret_hash {
+                None => existing(token.name.as_str())?,
+                Some(TokenHash(secret_hash)) => {
+                    request.require_owner(&format!("{field}.secret_hash"), "a token")?;
+                    AccountToken {
+                        name: token.name,
+                        secret_hash,
+                        scope: TokenScope {
+                            rights: token.scope,
+                            folder: token.folder,
+                        },
+                        created_at: token.created_at.unwrap_or(request.context.now),
+                        expires_at: token.expires_at,
+                    }
+                }
+            },
+        };
+        if tokens.iter().any(|earlier| earlier.name == token.name) {
+            return Err(request.invalid("tokens", format!("names the token `{}` twice", token.name)));
+        }
+        request.kept |= current.contains(&token);
+        tokens.push(token);
+    }
+    Ok(tokens)
+}

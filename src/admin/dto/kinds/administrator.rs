@@ -1,0 +1,52 @@
+//! Hashes the password of an administrator.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::admin::dto::credentials::{Plaintext, Update};
+use crate::admin::dto::{Export, Extension, Request};
+use crate::admin::limits::PASSWORD_BYTES_MIN;
+use crate::admin::problem::Problem;
+use crate::catalog::Administrator;
+
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default)]
+pub(in crate::admin::dto) struct Input {
+    /// A new password. Omit it to keep the current one; null removes it.
+    password: Update<Plaintext>,
+    /// A password hash from an export. Only owners may set it.
+    password_hash: Option<Plaintext>,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(in crate::admin::dto) struct Output {
+    /// Whether a password is set.
+    password_set: bool,
+}
+
+impl Extension for Administrator {
+    type Input = Input;
+    type Output = Output;
+
+    fn build(input: Input, request: &mut Request<'_>) -> Result<Self, Problem> {
+        let spec: Self = request.parse()?;
+        let current = request.context.view.administrators.get(&request.key.name);
+        let current = current.and_then(|object| object.spec.password.as_ref());
+        let password = request.password(input.password, input.password_hash, PASSWORD_BYTES_MIN)?;
+        let password = request.password_hash(password, current)?;
+        Ok(Self { password, ..spec })
+    }
+
+    fn output(&self) -> Output {
+        let password_set = self.password.is_some();
+        Output { password_set }
+    }
+
+    fn export(&self, export: &mut Export) {
+        export.password(self.password.as_ref());
+    }
+
+    fn credentials(&self) -> Option<Vec<(&'static str, Option<&[u8]>)>> {
+        Some(vec![("password", self.password.as_ref().map(|hash| hash.0.as_bytes()))])
+    }
+}

@@ -1,0 +1,55 @@
+//! Generates the secret of an API token. It is returned once, and only its hash is stored.
+
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use crate::admin::border::{new_token, sha256};
+use crate::admin::dto::credentials::{TokenHash, internal};
+use crate::admin::dto::{Export, Extension, NoFields, Request};
+use crate::admin::problem::Problem;
+use crate::catalog::ApiToken;
+
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default)]
+pub(in crate::admin::dto) struct Input {
+    /// Generate a new secret for an existing token.
+    #[schemars(extend("writeOnly" = true, "x-flag" = false))]
+    rotate: bool,
+    /// The hash of a secret, from an export.
+    #[schemars(extend("writeOnly" = true))]
+    secret_hash: Option<TokenHash>,
+}
+
+impl Extension for ApiToken {
+    type Input = Input;
+    type Output = NoFields;
+
+    fn build(input: Input, request: &mut Request<'_>) -> Result<Self, Problem> {
+        let spec: Self = request.parse()?;
+        let current = request.context.view.api_tokens.get(&request.key.name);
+        let secret_hash = match (input.secret_hash, current.filter(|_| !input.rotate)) {
+            (Some(TokenHash(hash)), _) => hash,
+            (None, Some(current)) => {
+                request.kept = true;
+                current.spec.secret_hash
+            }
+            (None, None) => sha256(request.secret.insert(new_token().map_err(internal)?).as_bytes()),
+        };
+        Ok(Self { secret_hash, ..spec })
+    }
+
+    fn output(&self) -> NoFields {
+        NoFields {}
+    }
+
+    fn export(&self, export: &mut Export) {
+        match export.with_credentials {
+            true => export.set("secret_hash", hex::encode(self.secret_hash)),
+            false => export.omit_object("a token is a credential"),
+        }
+    }
+
+    fn credentials(&self) -> Option<Vec<(&'static str, Option<&[u8]>)>> {
+        Some(vec![("secret", Some(&self.secret_hash))])
+    }
+}

@@ -1,0 +1,33 @@
+//! Filters bans by address, and leaves automatic bans out of exports.
+
+use std::net::IpAddr;
+
+use crate::admin::dto::{CustomFilter, Export, Extension, NoFields, Request};
+use crate::admin::problem::Problem;
+use crate::admin::select::Takes;
+use crate::catalog::{Ban, BanTarget};
+
+impl Extension for Ban {
+    type Input = NoFields;
+    type Output = NoFields;
+    const QUICK: bool = true;
+    const FILTERS: &'static [CustomFilter<Self>] = &[(
+        "address",
+        Takes::Text,
+        |ban, address| matches!((&ban.target, address.parse::<IpAddr>()), (BanTarget::Network(net), Ok(ip)) if net.contains(&ip)),
+    )];
+
+    fn build(_: NoFields, request: &mut Request<'_>) -> Result<Self, Problem> {
+        request.parse()
+    }
+
+    fn output(&self) -> NoFields {
+        NoFields {}
+    }
+
+    fn export(&self, export: &mut Export) {
+        if self.automatic {
+            export.omit_object("the cluster created it for failed logins");
+        }
+    }
+}

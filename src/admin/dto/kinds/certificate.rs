@@ -1,0 +1,291 @@
+//! Imports, generates or requests a TLS certificate. A request has one of these forms:
+//!
+//! ```json
+//! {"chain": "PEM, leaf first", "private": "PEM"}
+//! {"pkcs12": "base64", "pkcs12_password": "..."}
+//! {"self_signed": {"names": ["ftp.example.org", "192.0.2.7"], "days": 365}, "algorithm": "ecdsa-p256"}
+//! {"request": {"names": ["ftp.example.org"], "organization": "Example"}, "algorithm": "rsa-3072"}
+//! ```
+//!
+//! After `request`, responses contain the `csr`. Once a CA has signed it, `{"chain": "PEM"}` alone completes the
+//! certificate; services present the previous one until then. A chain alone can also renew the current key's.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use zeroize::Zeroizing;
+
+use crate::admin::certificates::issue::{self, NewKey, Wanted};
+use crate::admin::certificates::limits::{PKCS12_TEXT_BYTES_MAX, SELF_SIGNED_DAYS, SELF_SIGNED_DAYS_MAX};
+use crate::admin::certificates::{self, Pair, chain, pem, pkcs12};
+use crate::admin::dto::credentials::{Plaintext, internal};
+use crate::admin::dto::{CustomFilter, Export, Extension, Request};
+use crate::admin::problem::Problem;
+use crate::admin::select::Takes;
+use crate::catalog::{Certificate, CertificateKey, Issued, Requested};
+use crate::clock::UnixMillis;
+use crate::x509::{self, KeyKind};
+
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default)]
+pub(in crate::admin::dto) struct Input {
+    /// The certificate chain in PEM format, leaf first.
+    #[schemars(extend("x-verbatim" = true))]
+    chain: Option<String>,
+    /// The private key in PEM format.
+    private: Option<Plaintext>,
+    /// A PKCS#12 file in base64.
+    #[schemars(length(max = PKCS12_TEXT_BYTES_MAX))]
+    pkcs12: Option<Plaintext>,
+    /// The password of the PKCS#12 file.
+    pkcs12_password: Option<Plaintext>,
+    /// The type of key to generate: `ecdsa-p256` (the default), `ecdsa-p384`, `ed25519`, `rsa-3072` or `rsa-4096`.
+    algorithm: Option<String>,
+    /// Generate a key and a self-signed certificate.
+    #[schemars(extend("writeOnly" = true))]
+    self_signed: Option<SelfSigned>,
+    /// Generate a key and a certificate signing request.
+    #[schemars(extend("writeOnly" = true))]
+    request: Option<Wanted>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct SelfSigned {
+    #[serde(flatten)]
+    subject: Wanted,
+    /// Days of validity. The default is 365.
+    #[schemars(range(min = 1, max = SELF_SIGNED_DAYS_MAX))]
+    days: Option<u32>,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(in crate::admin::dto) struct Output {
+    /// Whether there is a chain that services can present.
+    issued: bool,
+    /// The certificate chain in PEM format, leaf first.
+    chain: Option<String>,
+    /// The pending certificate signing request in PEM format.
+    csr: Option<String>,
+    algorithm: Option<String>,
+    subject: Option<String>,
+    issuer: Option<String>,
+    serial: Option<String>,
+    /// Subject alternative names.
+    names: Vec<String>,
+    not_before: Option<UnixMillis>,
+    /// The earliest expiry time in the chain.
+    not_after: Option<UnixMillis>,
+    /// The SHA-256 of the leaf certificate.
+    fingerprint: Option<String>,
+}
+
+impl Extension for Certificate {
+    type Input = Input;
+    type Output = Output;
+    const FILTERS: &'static [CustomFilter<Self>] = &[
+        ("issued", Takes::Flag, |certificate, issued| {
+            certificate.issued.is_some() == (issued == "true")
+        }),
+        ("dns", Takes::Text, |certificate, name| {
+            let name = format!("dns:{}", name.to_ascii_lowercase());
+            certificate.facts().is_some_and(|facts| facts.names.contains(&name))
+        }),
+    ];
+
+    fn build(input: Input, request: &mut Request<'_>) -> Result<Self, Problem> {
+        let context = request.context;
+        let current = context
+            .view
+            .certificates
+            .get(&request.key.name)
+            .map(|object| &object.spec);
+        let issued = current.and_then(|current| current.issued.as_ref());
+        let chain = input.chain.as_deref().map(pem::certificates).transpose();
+        let mut chain = chain.map_err(|error| request.invalid("chain", error))?;
+        if input.private.is_none() && chain.as_ref() == issued.map(|issued| &issued.chain) {
+            // The chain from a response, sent back unchanged.
+            chain = None;
+        }
+        let private = input.private.map(|text| certificates::import_private(&text.0));
+        let private = private.transpose().map_err(|error| request.invalid("private", error))?;
+        let forms = [
+            ("chain", chain.is_some() || private.is_some()),
+            ("pkcs12", input.pkcs12.is_some()),
+            ("self_signed", input.self_signed.is_some()),
+            ("request", input.request.is_some()),
+        ];
+        match forms.iter().filter(|(_, given)| *given).collect::<Vec<_>>()[..] {
+            [] => {}
+            [_] => context.count_expensive()?,
+            [_, (second, _), ..] => {
+                let reason = "conflicts with another way to provide a certificate; give one of them";
+                return Err(request.invalid(second, reason));
+            }
+        }
+        let algorithm = input.algorithm.as_deref();
+
+        if let Some(text) = input.pkcs12 {
+            let text: Zeroizing<String> = Zeroizing::new(text.0.split_ascii_whitespace().collect());
+            let file = STANDARD.decode(text.as_bytes()).map(Zeroizing::new);
+            let file = file.map_err(|_| request.invalid("pkcs12", "is not base64"))?;
+            let opened = pkcs12::open(&file, &input.pkcs12_password.unwrap_or_default().0);
+            let (chain, pair) = opened.map_err(|error| request.invalid("pkcs12", error))?;
+            return with_new_key(chain, &pair, "pkcs12", request);
+        }
+        if let Some(SelfSigned { subject, days }) = input.self_signed {
+            let (key, pair) = generate_key(&subject, "self_signed", algorithm, current, request)?;
+            let leaf = key.self_signed(&subject, days.unwrap_or(SELF_SIGNED_DAYS), context.now);
+            let leaf = leaf.map_err(|error| request.invalid("self_signed", error))?;
+            return with_new_key(vec![leaf], &pair, "self_signed", request);
+        }
+        request.kept = private.is_none();
+        if let Some(subject) = input.request {
+            let (key, pair) = generate_key(&subject, "request", algorithm, current, request)?;
+            let requested = Requested {
+                request: key
+                    .request(&subject)
+                    .map_err(|error| request.invalid("request", error))?,
+                key: seal(&pair, request)?,
+            };
+            return Ok(Self {
+                issued: issued.cloned(),
+                requested: Some(requested),
+                created_at: context.now,
+            });
+        }
+        match (chain, private) {
+            (Some(chain), Some(pair)) => with_new_key(chain, &pair, "chain", request),
+            (Some(chain), None) => with_stored_key(chain, current, request),
+            (None, Some(pair)) => match issued {
+                Some(issued) => with_new_key(issued.chain.clone(), &pair, "private", request),
+                None => Err(request.invalid("private", "needs its certificates; give them as `chain`")),
+            },
+            (None, None) => current.cloned().ok_or_else(|| {
+                let reason = "is empty: give `chain` and `private`, `pkcs12`, `self_signed` or `request`";
+                Problem::invalid(request.path, reason)
+            }),
+        }
+    }
+
+    fn output(&self) -> Output {
+        let (issued, requested, facts) = (self.issued.as_ref(), self.requested.as_ref(), self.facts());
+        let key = issued
+            .map(|issued| &issued.key)
+            .or(requested.map(|requested| &requested.key));
+        Output {
+            issued: issued.is_some(),
+            chain: issued.map(|issued| pem::write_chain(&issued.chain)),
+            csr: requested.map(|requested| pem::write("CERTIFICATE REQUEST", &requested.request)),
+            algorithm: key.map(|key| KeyKind::of(&key.public).word()),
+            subject: facts.map(|facts| facts.subject.clone()),
+            issuer: facts.map(|facts| facts.issuer.clone()),
+            serial: facts.map(|facts| hex::encode(&facts.serial)),
+            names: facts.map(|facts| facts.names.clone()).unwrap_or_default(),
+            not_before: facts.map(|facts| facts.not_before),
+            not_after: self.not_after(),
+            fingerprint: facts.map(|facts| hex::encode(facts.fingerprint)),
+        }
+    }
+
+    fn export(&self, export: &mut Export) {
+        if self.issued.is_none() {
+            return export.omit_object("it has not been signed yet, and the key of its request is never shown");
+        }
+        let note = "its private key, which is never shown: before this is applied elsewhere, import the certificate \
+                    there with its key (argosy certificate import)";
+        export.omitted.push(note.to_owned());
+    }
+
+    fn credentials(&self) -> Option<Vec<(&'static str, Option<&[u8]>)>> {
+        let issued = self.issued.as_ref().map(|issued| &*issued.key.public);
+        let requested = self.requested.as_ref().map(|requested| &*requested.key.public);
+        Some(vec![("private", issued), ("private of the request", requested)])
+    }
+}
+
+/// Checks the subject in the field `field`, and generates a key for it.
+fn generate_key(
+    subject: &Wanted,
+    field: &str,
+    algorithm: Option<&str>,
+    current: Option<&Certificate>,
+    request: &Request<'_>,
+) -> Result<(NewKey, Pair), Problem> {
+    let is_name = |name: &String| {
+        name.bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b".-*:_".contains(&byte))
+            && (1..=253).contains(&name.len())
+            && !name.trim_start_matches("*.").contains('*')
+            && (!name.contains(':') || name.parse::<std::net::IpAddr>().is_ok())
+    };
+    if let Some(index) = subject.names.iter().position(|name| !is_name(name)) {
+        let reason = "is neither a DNS name in ASCII nor an IP address";
+        return Err(request.invalid(&format!("{field}.names[{index}]"), reason));
+    }
+    let is_country = |code: &String| code.len() == 2 && code.bytes().all(|byte| byte.is_ascii_uppercase());
+    if !subject.country.as_ref().is_none_or(is_country) {
+        return Err(request.invalid(&format!("{field}.country"), "must be two capital letters, such as `DE`"));
+    }
+    // A patch repeats the algorithm of the current key, which may be one that cannot be generated.
+    let algorithm = algorithm.filter(|name| current.is_none() || issue::ALGORITHMS.contains(name));
+    let key = issue::generate(algorithm.unwrap_or(issue::ALGORITHMS[0]));
+    let key = key.map_err(|error| request.invalid("algorithm", error))?;
+    let pair = key.pair().map_err(internal)?;
+    Ok((key, pair))
+}
+
+/// Builds a certificate from a chain and its key, which came from the field `field`.
+fn with_new_key(
+    chain: Vec<x509::Certificate>,
+    pair: &Pair,
+    field: &str,
+    request: &Request<'_>,
+) -> Result<Certificate, Problem> {
+    let now = request.context.now;
+    chain::check(&chain, &pair.public, now).map_err(|error| request.invalid(field, error))?;
+    let key = seal(pair, request)?;
+    Ok(Certificate {
+        issued: Some(Issued { chain, key }),
+        requested: None,
+        created_at: now,
+    })
+}
+
+/// Attaches a chain to the key of the pending request, or else to the current key.
+fn with_stored_key(
+    chain: Vec<x509::Certificate>,
+    current: Option<&Certificate>,
+    request: &Request<'_>,
+) -> Result<Certificate, Problem> {
+    let no_key = || {
+        let reason = format!(
+            "has no key here, and an export never contains one; give its key as `private`, or import both first \
+             (argosy certificate import {} --chain FILE --private FILE)",
+            request.key.name
+        );
+        request.invalid("chain", reason)
+    };
+    let mut certificate = current.cloned().ok_or_else(no_key)?;
+    let leaf_key = chain.first().and_then(|leaf| leaf.facts()).map(|leaf| &leaf.spki);
+    let is_first = certificate.issued.is_none();
+    let answered = certificate
+        .requested
+        .take_if(|requested| is_first || leaf_key == Some(&requested.key.public));
+    let (key, hint) = match (answered, certificate.issued.take()) {
+        (Some(requested), _) => (requested.key, " (the key is that of the request)"),
+        (None, Some(issued)) => (issued.key, "; to keep the certificate that is here, leave this one out"),
+        (None, None) => return Err(no_key()),
+    };
+    chain::check(&chain, &key.public, request.context.now)
+        .map_err(|error| request.invalid("chain", format!("{error}{hint}")))?;
+    certificate.issued = Some(Issued { chain, key });
+    Ok(certificate)
+}
+
+fn seal(pair: &Pair, request: &Request<'_>) -> Result<CertificateKey, Problem> {
+    Ok(CertificateKey {
+        public: pair.public.clone(),
+        private: request.context.seal(request.key, &pair.private)?,
+    })
+}

@@ -1,0 +1,109 @@
+//! Generates or imports a host key.
+//!
+//! A request that names neither another algorithm nor a private key keeps the current key pair.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::admin::border::{self, HostKeyAlgorithm, fingerprint};
+use crate::admin::dto::credentials::{Plaintext, Update, internal};
+use crate::admin::dto::{Export, Extension, Request};
+use crate::admin::problem::Problem;
+use crate::auth;
+use crate::catalog::HostKey;
+
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default)]
+pub(in crate::admin::dto) struct Input {
+    /// The type of key to generate: `ed25519` (the default), `rsa-3072`, `ecdsa-nistp256`, `ecdsa-nistp384` or
+    /// `ecdsa-nistp521`.
+    algorithm: Option<String>,
+    /// A private key to import, in PEM format and without a passphrase.
+    private: Option<Plaintext>,
+    /// A host certificate for the key. Omit it to keep the current one while the key pair is unchanged.
+    #[schemars(extend("x-verbatim" = true, "x-flag" = false))]
+    certificate: Update<String>,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(in crate::admin::dto) struct Output {
+    /// The SHA-256 fingerprint of the public key.
+    fingerprint: String,
+}
+
+impl Extension for HostKey {
+    type Input = Input;
+    type Output = Output;
+
+    fn build(input: Input, request: &mut Request<'_>) -> Result<Self, Problem> {
+        let context = request.context;
+        let current = context.view.host_keys.get(&request.key.name).map(|object| &object.spec);
+        let algorithm = HostKeyAlgorithm::from_word(input.algorithm.as_deref().unwrap_or("ed25519"));
+        let is_unchanged = |current: &&Self| match &input.algorithm {
+            _ if input.private.is_some() => false,
+            Some(name) if *name != current.algorithm => {
+                algorithm.is_some() && algorithm == HostKeyAlgorithm::from_word(&current.algorithm)
+            }
+            _ => true,
+        };
+        let mut key = if let Some(current) = current.filter(is_unchanged) {
+            request.kept = true;
+            current.clone()
+        } else {
+            context.count_expensive()?;
+            let pair = match (&input.private, algorithm) {
+                (Some(pem), _) => border::import_host_key(&pem.0).map_err(|error| request.invalid("private", error))?,
+                (None, Some(algorithm)) => border::generate_host_key(algorithm).map_err(internal)?,
+                (None, None) => {
+                    let known = HostKeyAlgorithm::WORDS.join("`, `");
+                    return Err(request.invalid("algorithm", format!("must be one of `{known}`")));
+                }
+            };
+            let same_pair = current.filter(|current| current.public == pair.public);
+            Self {
+                private: context.seal(request.key, &pair.private)?,
+                certificate: same_pair.and_then(|current| current.certificate.clone()),
+                algorithm: pair.algorithm,
+                public: pair.public,
+                created_at: context.now,
+            }
+        };
+        match input.certificate {
+            Update::Keep => request.kept |= key.certificate.is_some(),
+            Update::Clear => key.certificate = None,
+            // The current certificate is accepted again even if it has expired.
+            Update::Set(line) if key.certificate.as_ref() == Some(&line) => {}
+            Update::Set(line) => {
+                let parsed = auth::parse_host_certificate(&line, &key.public, context.now, context.valid_at.is_none());
+                key.certificate = Some(parsed.map_err(|error| request.invalid("certificate", error))?);
+            }
+        }
+        Ok(key)
+    }
+
+    fn output(&self) -> Output {
+        let fingerprint = fingerprint(&self.public);
+        Output { fingerprint }
+    }
+
+    fn export(&self, export: &mut Export) {
+        if export.with_credentials {
+            // Explicit, or a certificate on the target cluster would be kept.
+            return export.set("certificate", &self.certificate);
+        }
+        export.omitted = vec!["private: a new key pair of the same type is generated where this is applied".to_owned()];
+        if self.certificate.is_some() {
+            export.remove("certificate");
+            let note = "certificate: it is valid only for this key pair; sign the new one";
+            export.omitted.push(note.to_owned());
+        }
+        if HostKeyAlgorithm::from_word(&self.algorithm).is_none() {
+            export.remove("algorithm");
+        }
+    }
+
+    /// The public key identifies the private one, so importing the same key again is not a change of credentials.
+    fn credentials(&self) -> Option<Vec<(&'static str, Option<&[u8]>)>> {
+        Some(vec![("private", Some(self.public.as_bytes()))])
+    }
+}

@@ -1,0 +1,27 @@
+//! The extensions of the kinds that need more than their schema.
+
+mod account;
+mod administrator;
+mod api_token;
+pub(super) mod authority;
+mod ban;
+mod certificate;
+mod host_key;
+mod service;
+
+use super::KindApi;
+use crate::catalog::{Account, Administrator, ApiToken, Authority, Ban, Certificate, HostKey, Kind, Service};
+
+pub(super) fn api(kind: Kind) -> KindApi {
+    match kind {
+        Kind::Account => KindApi::extended::<Account>(),
+        Kind::Administrator => KindApi::extended::<Administrator>(),
+        Kind::ApiToken => KindApi::extended::<ApiToken>(),
+        Kind::Authority => KindApi::extended::<Authority>(),
+        Kind::Ban => KindApi::extended::<Ban>(),
+        Kind::Certificate => KindApi::extended::<Certificate>(),
+        Kind::HostKey => KindApi::extended::<HostKey>(),
+        Kind::Service => KindApi::extended::<Service>(),
+        _ => KindApi::plain(kind),
+    }
+}

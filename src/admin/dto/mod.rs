@@ -1,0 +1,526 @@
+//! Converts between the JSON of the admin API and the catalog's resources.
+//!
+//! The conversion is driven by each kind's schema, so most kinds need no code here. A kind whose input needs
+//! cryptography (hashing a password, generating a key) or whose output has computed fields adds an [`Extension`].
+
+mod credentials;
+pub mod fields;
+mod kinds;
+pub mod schema;
+mod secrets;
+mod validate;
+
+use std::cell::Cell;
+use std::sync::LazyLock;
+
+use schemars::JsonSchema;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value, json};
+use zeroize::Zeroizing;
+
+pub use self::kinds::authority::{CrlError, check_crl};
+use super::limits;
+use super::port::ClusterPort;
+use super::problem::{Problem, ProblemKind};
+use super::select::{Page, Selection, Takes};
+use crate::catalog::{FieldError, Kind, Object, ObjectKey, Registered, Secret, Spec, View};
+use crate::clock::UnixMillis;
+use crate::ids::Name;
+use crate::schema::{omit_defaults, properties, retain};
+
+/// What parsing a spec needs besides its JSON.
+pub struct ParseContext<'a> {
+    /// The current state. Secrets that a request omits are taken from here.
+    pub view: &'a View,
+    /// Seals secrets.
+    pub cluster: &'a dyn ClusterPort,
+    /// The current time.
+    pub now: UnixMillis,
+    /// When new CAs, CRLs and host certificates must be valid. `None` accepts expired ones, as in an old export.
+    pub valid_at: Option<UnixMillis>,
+    /// The number of passwords hashed and keys generated so far; at most [`limits::HASHES_MAX`].
+    pub hashes: Cell<usize>,
+    /// Whether the caller is an owner, and so may import hashes.
+    pub owner: bool,
+    /// Whether a service in the same change accepts DSA user keys.
+    pub legacy_dsa: bool,
+    /// Whether parsing runs on a runtime thread against a possibly stale view. Anything that is expensive or depends on
+    /// other objects then fails, and the caller parses again without this flag.
+    pub quick: bool,
+}
+
+impl<'a> ParseContext<'a> {
+    /// Creates a context for a caller who is not an owner.
+    pub fn new(view: &'a View, cluster: &'a dyn ClusterPort, now: UnixMillis) -> Self {
+        Self {
+            view,
+            cluster,
+            now,
+            valid_at: Some(now),
+            hashes: Cell::new(0),
+            owner: false,
+            legacy_dsa: false,
+            quick: false,
+        }
+    }
+
+    /// Counts one expensive operation, and fails if there are too many.
+    fn count_expensive(&self) -> Result<(), Problem> {
+        self.reject_if_quick()?;
+        self.hashes.set(self.hashes.get() + 1);
+        if self.hashes.get() > limits::HASHES_MAX {
+            let detail = format!(
+                "one change may bring at most {} passwords and keys to generate; split it",
+                limits::HASHES_MAX
+            );
+            return Err(Problem::new(ProblemKind::TooLarge, detail));
+        }
+        Ok(())
+    }
+
+    fn reject_if_quick(&self) -> Result<(), Problem> {
+        match self.quick {
+            true => Err(Problem::new(ProblemKind::Internal, "this spec needs the slow path")),
+            false => Ok(()),
+        }
+    }
+
+    /// Seals a secret of the object `key`.
+    fn seal(&self, key: &ObjectKey, plaintext: &[u8]) -> Result<Secret, Problem> {
+        self.reject_if_quick()?;
+        let sealed = self.cluster.seal(&Secret::context(key.kind, &key.name), plaintext);
+        sealed.map(Secret::new).map_err(|error| {
+            let detail = format!("a secret of {key} cannot be sealed, nothing was changed: {error}");
+            Problem::new(ProblemKind::NodeOperationFailed, detail)
+        })
+    }
+}
+
+/// A parsed and validated spec.
+pub struct Built {
+    /// The spec.
+    pub spec: Spec,
+    /// A generated secret, which is returned to the caller once.
+    pub secret: Option<Zeroizing<String>>,
+    /// Whether something was taken from the current object, so that the change must be conditional on its revision.
+    pub kept: bool,
+}
+
+/// The state of parsing one spec.
+struct Request<'a> {
+    key: &'a ObjectKey,
+    /// The path of the spec in the request body.
+    path: &'a str,
+    context: &'a ParseContext<'a>,
+    /// The validated JSON, without the fields of the extension's input.
+    fields: Value,
+    /// See [`Built::secret`].
+    secret: Option<Zeroizing<String>>,
+    /// See [`Built::kept`].
+    kept: bool,
+}
+
+impl Request<'_> {
+    /// Reports an invalid field. `reason` is a clause that follows the field's path.
+    fn invalid(&self, field: &str, reason: impl std::fmt::Display) -> Problem {
+        Problem::invalid(&join(self.path, field), reason)
+    }
+
+    /// Seals the secrets in the remaining fields, deserializes them and validates the result.
+    fn parse_spec(&mut self) -> Result<Spec, Problem> {
+        let (key, context) = (self.key, self.context);
+        if api(key.kind).has_secrets {
+            let current = context.view.object(key).map(|object| object.spec.to_value());
+            let seal = |plaintext: &[u8]| context.seal(key, plaintext);
+            let current = current.unwrap_or_default();
+            secrets::seal_all(key.kind.schema(), &mut self.fields, &current, self.path, &seal)?;
+            self.kept = true;
+        }
+        let mut track = serde_path_to_error::Track::new();
+        let tracked = serde_path_to_error::Deserializer::new(&self.fields, &mut track);
+        let parsed = key.kind.deserialize_spec(tracked);
+        let mut spec = parsed.map_err(|error| self.malformed(&track.path(), &error))?;
+        spec.validate()
+            .map_err(|FieldError { path, reason }| self.invalid(&path, reason))?;
+        Ok(spec)
+    }
+
+    /// Like [`parse_spec`](Self::parse_spec), for an extension that knows the type.
+    fn parse<T: Registered>(&mut self) -> Result<T, Problem> {
+        let spec = T::from_spec(&self.parse_spec()?).cloned();
+        spec.ok_or_else(|| Problem::new(ProblemKind::Internal, "an extension was used for the wrong kind"))
+    }
+
+    fn malformed(&self, path: &serde_path_to_error::Path, error: &serde_json::Error) -> Problem {
+        let reason = format!("is not acceptable: {error}");
+        match path.iter().next() {
+            Some(_) => self.invalid(&path.to_string(), reason),
+            None => Problem::invalid(self.path, reason),
+        }
+    }
+}
+
+/// One object as an export lists it.
+pub struct Export {
+    /// Whether credentials are included.
+    pub with_credentials: bool,
+    /// The spec, in which secrets are still sealed. `None` if the whole object is omitted.
+    pub spec: Option<Value>,
+    /// Descriptions of what is omitted.
+    pub omitted: Vec<String>,
+}
+
+impl Export {
+    fn set(&mut self, field: &str, value: impl Serialize) {
+        if let Some(spec) = &mut self.spec {
+            spec[field] = json!(value);
+        }
+    }
+
+    fn remove(&mut self, field: &str) {
+        if let Some(Value::Object(spec)) = &mut self.spec {
+            spec.remove(field);
+        }
+    }
+
+    fn omit_object(&mut self, reason: &str) {
+        self.spec = None;
+        self.omitted.push(format!("everything: {reason}"));
+    }
+}
+
+/// A list filter that the schema cannot express: its name, the values that it accepts, and the test.
+type CustomFilter<T> = (&'static str, Takes, fn(&T, &str) -> bool);
+
+/// Hand-written parts of a kind's API. A field of `Input` or `Output` replaces the resource's field of that name.
+trait Extension: Registered {
+    /// Additional fields of a request.
+    type Input: DeserializeOwned + JsonSchema;
+    /// Additional fields of a response.
+    type Output: Serialize + JsonSchema;
+    /// Whether [`build`](Self::build) honours [`ParseContext::quick`].
+    const QUICK: bool = false;
+    /// Additional list filters.
+    const FILTERS: &'static [CustomFilter<Self>] = &[];
+
+    /// Builds the resource from a request.
+    fn build(input: Self::Input, request: &mut Request<'_>) -> Result<Self, Problem>;
+
+    /// Computes the additional fields of a response.
+    fn output(&self) -> Self::Output;
+
+    /// Adjusts the exported form, for example by adding or omitting credentials.
+    fn export(&self, _export: &mut Export) {}
+
+    /// Names the credentials, each with bytes that change when it does. `None` means the [`Secret`] fields.
+    fn credentials(&self) -> Option<Vec<(&'static str, Option<&[u8]>)>> {
+        None
+    }
+}
+
+/// The input or output of an extension that adds no fields.
+#[derive(Serialize, serde::Deserialize, JsonSchema)]
+struct NoFields {}
+
+struct Filter {
+    name: &'static str,
+    takes: Takes,
+    test: Box<dyn Fn(&Spec, &str) -> bool + Send + Sync>,
+}
+
+/// The credentials of a spec by name, each with bytes that change when it does.
+type Credentials = Vec<(String, Vec<u8>)>;
+
+/// Everything that the API knows about one kind, with the extension's types erased.
+struct KindApi {
+    input: Value,
+    output: Value,
+    has_secrets: bool,
+    quick: bool,
+    /// The names of the fields of the extension's input.
+    input_fields: Vec<String>,
+    filters: Vec<Filter>,
+    build: fn(Value, &mut Request<'_>) -> Result<Spec, Problem>,
+    computed: fn(&Spec) -> Value,
+    export: fn(&Spec, &mut Export),
+    credentials: fn(&Spec) -> Option<Credentials>,
+}
+
+impl KindApi {
+    fn plain(kind: Kind) -> Self {
+        Self::new(kind, &Value::Null, &Value::Null)
+    }
+
+    fn new(kind: Kind, extra_input: &Value, extra_output: &Value) -> Self {
+        let (input, output) = schema::combine(kind.schema(), extra_input, extra_output);
+        Self {
+            input,
+            output,
+            has_secrets: secrets::has_any(kind.schema()),
+            quick: true,
+            input_fields: properties(extra_input).map(|(name, _)| name.clone()).collect(),
+            filters: derived_filters(kind),
+            build: |_, request| request.parse_spec(),
+            computed: |_| Value::Null,
+            export: |_, _| {},
+            credentials: |_| None,
+        }
+    }
+
+    fn extended<T: Extension>() -> Self {
+        let (input, output) = (crate::schema::of::<T::Input>(), crate::schema::of::<T::Output>());
+        let mut api = Self::new(T::KIND, &input, &output);
+        api.filters.extend(T::FILTERS.iter().map(|&(name, takes, test)| Filter {
+            name,
+            takes,
+            test: Box::new(move |spec, value| T::from_spec(spec).is_some_and(|spec| test(spec, value))),
+        }));
+        Self {
+            quick: T::QUICK,
+            build: |input, request| {
+                let input = serde_path_to_error::deserialize(input);
+                let input = input.map_err(|error| request.malformed(error.path(), error.inner()))?;
+                T::build(input, request).map(Into::into)
+            },
+            computed: |spec| json!(T::from_spec(spec).map(T::output)),
+            export: |spec, export| {
+                if let Some(spec) = T::from_spec(spec) {
+                    spec.export(export);
+                }
+            },
+            credentials: |spec| {
+                let named = T::from_spec(spec)?.credentials()?.into_iter();
+                let set = named.filter_map(|(name, bytes)| Some((name.to_owned(), bytes?.to_vec())));
+                Some(set.collect())
+            },
+            ..api
+        }
+    }
+}
+
+fn api(kind: Kind) -> &'static KindApi {
+    static APIS: [std::sync::OnceLock<KindApi>; Kind::ALL.len()] = [const { std::sync::OnceLock::new() }; _];
+    APIS[kind as usize].get_or_init(|| kinds::api(kind))
+}
+
+/// Returns a filter for each top-level field with `x-filter`, and one for each kind that `kind` refers to.
+fn derived_filters(kind: Kind) -> Vec<Filter> {
+    static FILTER_NAMES: LazyLock<[String; Kind::ALL.len()]> =
+        LazyLock::new(|| Kind::ALL.map(|kind| kind.as_str().replace('-', "_")));
+    let marked = properties(kind.schema()).filter(|(_, field)| field["x-filter"] == true);
+    let by_field = marked.map(|(name, field)| Filter {
+        name: name.as_str(),
+        takes: match field["enum"].as_array() {
+            // Leaked once per kind.
+            Some(values) => Takes::Word(values.iter().filter_map(Value::as_str).collect::<Vec<_>>().leak()),
+            None if field["type"] == "boolean" => Takes::Flag,
+            None => Takes::Text,
+        },
+        test: Box::new(move |spec, wanted| match &spec.to_value()[name] {
+            Value::Null => false,
+            Value::String(text) => text == wanted,
+            other => wanted.parse::<Value>().is_ok_and(|wanted| wanted == *other),
+        }),
+    });
+    let by_reference = kind.referenced_kinds().iter().map(|&target| Filter {
+        name: &FILTER_NAMES[target as usize],
+        takes: Takes::Text,
+        test: Box::new(move |spec, wanted| {
+            let mut references = spec.references().into_iter();
+            references.any(|key| key.kind == target && key.name.as_str() == wanted)
+        }),
+    });
+    by_field.chain(by_reference).collect()
+}
+
+fn join(path: &str, field: &str) -> String {
+    match path {
+        "" => field.to_owned(),
+        _ => format!("{path}.{field}"),
+    }
+}
+
+/// Returns the simplified schema of a spec in a request. Read-only fields are marked, and are accepted but ignored.
+pub fn input_schema(kind: Kind) -> &'static Value {
+    &api(kind).input
+}
+
+/// Returns the simplified schema of a spec in a response.
+pub fn output_schema(kind: Kind) -> &'static Value {
+    &api(kind).output
+}
+
+/// Returns whether a spec of this kind can be parsed with [`ParseContext::quick`].
+pub fn supports_quick(kind: Kind) -> bool {
+    api(kind).quick
+}
+
+/// Returns the names of the kind's list filters, and the values that each accepts.
+pub fn filters(kind: Kind) -> Vec<(&'static str, Takes)> {
+    api(kind)
+        .filters
+        .iter()
+        .map(|filter| (filter.name, filter.takes))
+        .collect()
+}
+
+/// Parses and validates the spec of the object `key`. `path` is the location of `spec` in the request body.
+pub fn build(key: &ObjectKey, mut spec: Value, path: &str, context: &ParseContext<'_>) -> Result<Built, Problem> {
+    let api = api(key.kind);
+    if let Some(name) = key.kind.info().singleton.filter(|name| *name != key.name.as_str()) {
+        let reason = format!("must be `{name}`, the only {} object", key.kind);
+        return Err(Problem::invalid("name", reason));
+    }
+    validate::check(&api.input, &mut spec, path)?;
+    let defaults = key.kind.dependent_defaults(&spec);
+    fill_defaults(&mut spec, defaults);
+    let mut input = Map::new();
+    if let Value::Object(fields) = &mut spec {
+        input.extend(api.input_fields.iter().filter_map(|name| fields.remove_entry(name)));
+    }
+    let mut request = Request {
+        key,
+        path,
+        context,
+        fields: spec,
+        secret: None,
+        kept: false,
+    };
+    let spec = (api.build)(input.into(), &mut request)?;
+    let Request { secret, kept, .. } = request;
+    Ok(Built { spec, secret, kept })
+}
+
+/// Adds the members of `defaults` that `value` lacks, at any depth.
+fn fill_defaults(value: &mut Value, defaults: Value) {
+    match defaults {
+        Value::Object(defaults) => {
+            for (name, default) in defaults {
+                fill_defaults(&mut value[name], default);
+            }
+        }
+        default if value.is_null() => *value = default,
+        _ => {}
+    }
+}
+
+/// Returns the fields that the schema describes, with secrets still sealed, and the computed fields.
+fn visible_fields(spec: &Spec) -> Value {
+    let mut value = spec.to_value();
+    retain(spec.kind().schema(), &mut value, &|schema, _| schema.is_some());
+    if let (Value::Object(fields), Value::Object(computed)) = (&mut value, (api(spec.kind()).computed)(spec)) {
+        fields.extend(computed);
+    }
+    value
+}
+
+/// Returns a spec as the API shows it: with every field, but without secrets or hashes.
+pub fn spec_to_json(spec: &Spec) -> Value {
+    let mut value = visible_fields(spec);
+    if api(spec.kind()).has_secrets {
+        secrets::redact(spec.kind().schema(), &mut value);
+    }
+    value
+}
+
+/// Returns an object as the API shows it.
+pub fn to_json(object: &Object<Spec>) -> Value {
+    json!({
+        "kind": object.spec.kind(),
+        "name": object.name,
+        "revision": object.revision,
+        "changed_by": object.changed_by,
+        "changed_at": object.changed_at,
+        "spec": spec_to_json(&object.spec),
+    })
+}
+
+/// Returns the object `key` as the API shows it, if it exists.
+pub fn show(view: &View, key: &ObjectKey) -> Option<Value> {
+    view.object(key).as_ref().map(to_json)
+}
+
+/// Returns a spec in the form of a request, without the fields that have their default value.
+pub fn export(spec: &Spec, with_credentials: bool) -> Export {
+    let (kind, mut value) = (spec.kind(), visible_fields(spec));
+    let omitted = match with_credentials {
+        true => Vec::new(),
+        false => Secret::find_all(&value).iter().map(|(at, _)| field_name(at)).collect(),
+    };
+    retain(input_schema(kind), &mut value, &|schema, _| {
+        schema.is_some_and(|schema| schema["readOnly"] != true && (with_credentials || schema["x-secret"] != true))
+    });
+    let complete = value.clone();
+    omit_defaults(input_schema(kind), &mut value);
+    omit_dependent_defaults(&mut value, &complete, &kind.dependent_defaults(&complete));
+    if with_credentials {
+        secrets::mark_unset(kind.schema(), &mut value);
+    }
+    let mut export = Export {
+        with_credentials,
+        spec: Some(value),
+        omitted,
+    };
+    (api(kind).export)(spec, &mut export);
+    export
+}
+
+/// Makes `value` contain exactly those fields of `defaults` that have another value in `complete`.
+fn omit_dependent_defaults(value: &mut Value, complete: &Value, defaults: &Value) {
+    let (Value::Object(fields), Value::Object(defaults)) = (value, defaults) else {
+        return;
+    };
+    for (name, default) in defaults {
+        let mut field = complete[name].clone();
+        if default.is_object() {
+            field = fields.remove(name).unwrap_or_else(|| json!({}));
+            omit_dependent_defaults(&mut field, &complete[name], default);
+        }
+        match field == *default || field == json!({}) {
+            true => fields.remove(name),
+            false => fields.insert(name.clone(), field),
+        };
+    }
+}
+
+/// Converts a JSON pointer to the dotted form that messages use.
+pub(super) fn field_name(pointer: &str) -> String {
+    pointer.trim_start_matches('/').replace('/', ".")
+}
+
+/// Names the credentials of a spec, each with bytes that change when it does. The bytes must never be shown.
+pub fn credentials(spec: &Spec) -> Vec<(String, Vec<u8>)> {
+    (api(spec.kind()).credentials)(spec).unwrap_or_else(|| {
+        let secrets = spec.secrets().into_iter();
+        let versions = secrets.map(|(at, secret)| (field_name(&at), secret.version.to_be_bytes().to_vec()));
+        versions.collect()
+    })
+}
+
+/// Returns one page of the objects of `kind` that match `selection`.
+pub fn page(view: &View, kind: Kind, selection: &Selection) -> Page {
+    let matches = |object: &Object<Spec>| {
+        selection.filters.iter().all(|(name, value)| {
+            let filter = api(kind).filters.iter().find(|filter| filter.name == name);
+            filter.is_some_and(|filter| (filter.test)(&object.spec, value))
+        })
+    };
+    let (objects, mut page, mut last) = (view.objects(kind), Page::default(), None);
+    for (examined, name) in objects.names(selection.after.as_ref()).enumerate() {
+        if page.objects.len() == selection.limit || examined == limits::LIST_LOOKED_AT_MAX {
+            page.next = last.and_then(|name| Name::parse(name).ok());
+            break;
+        }
+        last = Some(name);
+        if selection.names(name) {
+            page.objects
+                .extend(objects.object(name).filter(matches).as_ref().map(to_json));
+        }
+    }
+    page
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;

@@ -1,0 +1,215 @@
+//! Seals the [`Secret`] fields of a request, and hides them in a response.
+
+use serde_json::{Value, json};
+use zeroize::Zeroizing;
+
+use super::join;
+use crate::admin::problem::Problem;
+use crate::catalog::Secret;
+use crate::schema::{for_each_node, is_required, member, omit_defaults, properties, retain, variant};
+
+/// Encrypts a plaintext.
+type Seal<'a> = &'a dyn Fn(&[u8]) -> Result<Secret, Problem>;
+
+pub(super) fn is_secret(schema: &Value) -> bool {
+    schema["x-secret"] == true
+}
+
+/// Returns whether `schema` has a secret at any depth.
+pub(super) fn has_any(schema: &Value) -> bool {
+    let mut found = false;
+    for_each_node(&mut schema.clone(), &mut |node| found |= is_secret(node));
+    found
+}
+
+/// Replaces each plaintext secret in `value` with its sealed form, and takes omitted secrets from `current`.
+///
+/// An item of a list keeps its secrets only if the rest of it is unchanged, so that reordering a list cannot attach a
+/// secret to another item.
+pub(super) fn seal_all(
+    schema: &Value,
+    value: &mut Value,
+    current: &Value,
+    path: &str,
+    seal: Seal<'_>,
+) -> Result<(), Problem> {
+    let chosen = variant(schema, value);
+    let same_variant = std::ptr::eq(chosen, variant(schema, current));
+    let (schema, current) = (chosen, if same_variant { current } else { &Value::Null });
+    match value {
+        Value::String(text) if is_secret(schema) => {
+            let plaintext = Zeroizing::new(std::mem::take(text));
+            *value = json!(seal(plaintext.as_bytes())?);
+        }
+        Value::Array(items) => {
+            for (index, item) in items.iter_mut().enumerate() {
+                let unchanged =
+                    |old: &&Value| without_secrets(&schema["items"], old) == without_secrets(&schema["items"], item);
+                let old = current
+                    .as_array()
+                    .into_iter()
+                    .flatten()
+                    .skip(index)
+                    .take(1)
+                    .find(unchanged);
+                seal_all(
+                    &schema["items"],
+                    item,
+                    old.unwrap_or(&Value::Null),
+                    &format!("{path}[{index}]"),
+                    seal,
+                )?;
+            }
+        }
+        Value::Object(fields) => {
+            for (name, field) in properties(schema) {
+                // An omitted struct has its default values, but still keeps its secrets.
+                if field["default"].is_object() && field.get("properties").is_some() && has_any(field) {
+                    fields.entry(name).or_insert_with(|| json!({}));
+                }
+            }
+            for (name, value) in fields.iter_mut() {
+                let field = member(schema, name).unwrap_or(&Value::Null);
+                seal_all(field, value, &current[name], &join(path, name), seal)?;
+            }
+            for (name, _) in properties(schema).filter(|(_, field)| is_secret(field)) {
+                if fields.entry(name).or_insert_with(|| current[name].clone()).is_null() {
+                    fields.remove(name);
+                    if is_required(schema, name) {
+                        return Err(Problem::invalid(&join(path, name), "is missing"));
+                    }
+                }
+            }
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+fn without_secrets(schema: &Value, value: &Value) -> Value {
+    let mut value = value.clone();
+    retain(schema, &mut value, &|field, _| {
+        field.is_some_and(|field| !is_secret(field))
+    });
+    omit_defaults(schema, &mut value);
+    value
+}
+
+/// Removes each secret from `value`. An optional secret `NAME` is replaced with the boolean `NAME_set`.
+pub(super) fn redact(schema: &Value, value: &mut Value) {
+    let schema = variant(schema, value);
+    match value {
+        // Only reached for a secret that is an item of a list or map.
+        value if is_secret(schema) => *value = Value::Null,
+        Value::Array(items) => items.iter_mut().for_each(|item| redact(&schema["items"], item)),
+        Value::Object(fields) => {
+            for (name, field) in properties(schema).filter(|(_, field)| is_secret(field)) {
+                let is_set = fields.remove(name).is_some_and(|secret| !secret.is_null());
+                if field["x-optional"] == true {
+                    fields.insert(format!("{name}_set"), is_set.into());
+                }
+            }
+            for (name, value) in fields {
+                redact(member(schema, name).unwrap_or(&Value::Null), value);
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Writes null for each secret that is not set, so that applying an export removes one that the target has.
+pub(super) fn mark_unset(schema: &Value, value: &mut Value) {
+    let schema = variant(schema, value);
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(|item| mark_unset(&schema["items"], item)),
+        Value::Object(fields) if !is_secret(schema) => {
+            for (name, field) in properties(schema) {
+                if is_secret(field) {
+                    fields.entry(name).or_insert(Value::Null);
+                } else if field["default"].is_object() && field.get("properties").is_some() && has_any(field) {
+                    fields.entry(name).or_insert_with(|| json!({}));
+                }
+            }
+            for (name, value) in fields {
+                mark_unset(member(schema, name).unwrap_or(&Value::Null), value);
+            }
+        }
+        _ => {}
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use schemars::JsonSchema;
+    use serde::{Deserialize, Serialize};
+
+    use super::*;
+
+    #[derive(Serialize, Deserialize, JsonSchema)]
+    struct Webhook {
+        token: Secret,
+        #[serde(default)]
+        proxy: Proxy,
+        #[serde(default)]
+        targets: Vec<Target>,
+    }
+
+    #[derive(Default, Serialize, Deserialize, JsonSchema)]
+    struct Proxy {
+        password: Option<Secret>,
+    }
+
+    #[derive(Serialize, Deserialize, JsonSchema)]
+    struct Target {
+        url: String,
+        key: Option<Secret>,
+    }
+
+    /// Returns the stored form of `input`. "Sealing" keeps the plaintext, so that tests can tell secrets apart.
+    fn put(mut input: Value, current: &Value) -> Result<Value, Problem> {
+        let seal = |plaintext: &[u8]| Ok(Secret::new(plaintext.to_vec()));
+        seal_all(&crate::schema::of::<Webhook>(), &mut input, current, "spec", &seal)?;
+        Ok(json!(Webhook::deserialize(input).unwrap()))
+    }
+
+    fn secrets(stored: &Value) -> Vec<String> {
+        let found = Secret::find_all(stored).into_iter();
+        let described = found.map(|(at, secret)| format!("{at}={}", String::from_utf8(secret.sealed).unwrap()));
+        described.collect()
+    }
+
+    fn sample() -> Value {
+        let targets = json!([{ "url": "a", "key": "ka" }, { "url": "b", "key": "kb" }]);
+        let input = json!({ "token": "t", "proxy": { "password": "p" }, "targets": targets });
+        put(input, &Value::Null).unwrap()
+    }
+
+    #[test]
+    fn an_omitted_secret_is_kept_and_null_removes_it() {
+        for (input, expected) in [
+            (json!({}), &["/proxy/password=p", "/token=t"][..]),
+            (
+                json!({ "token": "new", "proxy": { "password": null } }),
+                &["/token=new"],
+            ),
+            (
+                json!({ "proxy": { "password": null }, "targets": [{ "url": "a" }, { "url": "other" }] }),
+                &["/targets/0/key=ka", "/token=t"],
+            ),
+        ] {
+            assert_eq!(secrets(&put(input.clone(), &sample()).unwrap()), expected, "{input}");
+        }
+        for (input, current) in [(json!({}), Value::Null), (json!({ "token": null }), sample())] {
+            assert_eq!(put(input, &current).unwrap_err().detail, "`spec.token` is missing");
+        }
+    }
+
+    #[test]
+    fn a_response_shows_only_whether_an_optional_secret_is_set() {
+        let mut shown = sample();
+        redact(&crate::schema::of::<Webhook>(), &mut shown);
+        let targets = json!([{ "url": "a", "key_set": true }, { "url": "b", "key_set": true }]);
+        assert_eq!(shown, json!({ "proxy": { "password_set": true }, "targets": targets }));
+    }
+}

@@ -1,0 +1,577 @@
+//! Specs round-trip through the API, and invalid ones are rejected with the field and a reason.
+
+mod passwords;
+mod services;
+
+use serde_json::{Value, json};
+
+use super::*;
+use crate::admin::border::{HostKeyAlgorithm, generate_host_key};
+use crate::admin::testing::Node;
+use crate::ids::Name;
+
+fn key(kind: Kind, name: &str) -> ObjectKey {
+    ObjectKey {
+        kind,
+        name: Name::parse(name).unwrap(),
+    }
+}
+
+fn build_one(node: &Node, kind: Kind, name: &str, spec: Value) -> Result<Built, Problem> {
+    let view = node.cluster.view();
+    let context = ParseContext::new(&view, &*node.cluster, UnixMillis(0));
+    build(&key(kind, name), spec, "spec", &context)
+}
+
+fn public_key() -> String {
+    generate_host_key(HostKeyAlgorithm::Ed25519).unwrap().public
+}
+
+#[test]
+fn a_secret_that_is_left_out_is_expected_to_be_as_it_is_also_where_there_is_none() {
+    let node = Node::new();
+    for (kind, spec, kept) in [
+        (Kind::Account, json!({}), true),
+        (Kind::Account, json!({ "password": null }), true),
+        (Kind::Account, json!({ "password": null, "tokens": [] }), false),
+        (Kind::Administrator, json!({ "role": "owner" }), true),
+        (Kind::Administrator, json!({ "role": "owner", "password": null }), false),
+    ] {
+        let built = build_one(&node, kind, "a", spec.clone()).unwrap();
+        assert_eq!(built.kept, kept, "{spec}");
+    }
+}
+
+#[test]
+fn what_comes_in_goes_out_and_can_come_in_again() {
+    let node = Node::new();
+    let key_line = public_key();
+    let rows = [
+        (Kind::Account, "a", json!({})),
+        (
+            Kind::Account,
+            "b",
+            json!({
+                "enabled": false, "expires_at": "2027-01-31T12:00:00.000Z",
+                "keys": [{ "key": key_line, "comment": "laptop", "expires_at": null }],
+                "home": { "storage": "files", "folder": "/b" },
+                "mounts": [{ "path": "/in", "storage": "files", "folder": "/", "grants": [
+                    { "path": "/in/x", "allow": ["read", "list"], "deny": ["delete"] },
+                ] }],
+                "allowed_networks": ["10.0.0.0/8", "192.0.2.1/32", "2001:db8::/32"], "max_sessions": 4,
+                "required_auth": "password+key", "principals": ["b@example.org"], "password_must_change": true,
+                "groups": ["partners", "staff"], "roles": ["reader"],
+                "grants": [{ "glob": "/in/**/*.csv", "allow": ["write"], "deny": [] },
+                           { "regex": "/out/[0-9]+", "allow": [], "deny": ["read"] }],
+                "restrictions": {
+                    "max_upload_size": "10B", "files_allowed": ["*.csv"], "files_denied": [{ "regex": ".*[.]exe" }],
+                    "hours": [{ "days": ["mon", "sun"], "from": "22:00", "to": "06:30", "zone": "Europe/Berlin" }],
+                    "session_upload_rate": "1KiB", "session_download_rate": "4KiB", "upload_rate": "2KiB",
+                    "download_rate": null,
+                },
+            }),
+        ),
+        (
+            Kind::Administrator,
+            "anna",
+            json!({ "role": "operator", "enabled": true }),
+        ),
+        (
+            Kind::Service,
+            "sftp",
+            json!({ "port": 22, "host_keys": ["main"], "banner": "Hello\n", "address": "10.0.0.1",
+                    "nodes": { "n1": { "port": 2222, "address": null, "enabled": false } } }),
+        ),
+        (
+            Kind::Storage,
+            "files",
+            json!({ "root": "/srv/files", "durability": "relaxed", "keep_partial_uploads": false, "reserve": "0B",
+                    "case_insensitive": true }),
+        ),
+        (
+            Kind::Settings,
+            "cluster",
+            json!({ "login_delay": "0s", "max_login_delay": "0s", "failure_window": "1s",
+                    "max_staged_age": "1h", "max_staleness": "1m", "max_inactivity": "90d",
+                    "passwords": { "min_length": 12, "min_entropy": 50, "max_age": "365d", "history_count": 3 },
+                    "throttle": { "max_failures_per_address": 5, "max_failures_per_account": 50, "ban_duration": "1m",
+                                  "allow": ["10.0.0.0/8"] } }),
+        ),
+        (
+            Kind::Group,
+            "partners",
+            json!({ "description": "who\ncomes", "groups": ["all"], "roles": ["reader"],
+                    "mounts": [{ "path": "/shared", "storage": "files", "folder": "/s", "grants": [
+                        { "glob": "/shared/*", "allow": ["read"], "deny": [] }] }],
+                    "grants": [{ "path": "/", "allow": ["list"], "deny": [] }] }),
+        ),
+        (
+            Kind::Role,
+            "reader",
+            json!({ "description": "", "roles": ["lister"],
+                    "grants": [{ "path": "/", "allow": ["read"], "deny": [] }] }),
+        ),
+        (
+            Kind::Authority,
+            "ca",
+            json!({ "kind": "ssh-user", "keys": [key_line], "revoked_serials": [7, 18446744073709551615_u64],
+                    "revoked_ids": ["laptop"], "revoked_keys": ["SHA256:abc"] }),
+        ),
+        (
+            Kind::Ban,
+            "b1",
+            json!({ "network": "192.0.2.0/24", "reason": "abuse", "until": "2027-01-31T12:00:00.000Z" }),
+        ),
+        (
+            Kind::Ban,
+            "b2",
+            json!({ "account": "alice", "reason": "", "until": null }),
+        ),
+    ];
+    for (kind, name, spec) in rows {
+        let built = build_one(&node, kind, name, spec.clone()).unwrap();
+        let shown = show_spec(&built.spec);
+        contains(&shown, &spec, kind.as_str());
+        let again = build_one(&node, kind, name, shown.clone()).unwrap();
+        assert_eq!(show_spec(&again.spec), shown, "{kind}");
+        let exported = export(&built.spec, false).spec.unwrap();
+        assert_eq!(
+            build_one(&node, kind, name, exported).unwrap().spec,
+            built.spec,
+            "{kind}"
+        );
+    }
+}
+
+fn show_spec(spec: &Spec) -> Value {
+    spec_to_json(spec)
+}
+
+/// Whether `shown` says everything that `given` says.
+fn contains(shown: &Value, given: &Value, at: &str) {
+    match (shown, given) {
+        (Value::Object(shown), Value::Object(given)) => {
+            for (name, given) in given {
+                contains(shown.get(name).unwrap_or(&Value::Null), given, &format!("{at}.{name}"));
+            }
+        }
+        (Value::Array(shown), Value::Array(given)) => {
+            assert_eq!(shown.len(), given.len(), "{at}");
+            for (shown, given) in shown.iter().zip(given) {
+                contains(shown, given, at);
+            }
+        }
+        _ => assert_eq!(shown, given, "{at}"),
+    }
+}
+
+#[test]
+fn what_is_bad_is_refused_with_the_field_and_a_reason() {
+    let node = Node::new();
+    let check = |kind: Kind, spec: Value, field: &str, word: &str| {
+        let Err(problem) = build_one(&node, kind, "cluster", spec.clone()) else {
+            panic!("{} {spec} was taken", kind.as_str());
+        };
+        assert_eq!(problem.kind.status().as_u16(), 422, "{spec}");
+        assert_eq!(problem.fields["field"], field, "{spec}: {}", problem.detail);
+        assert!(problem.detail.contains(word), "{spec}: {}", problem.detail);
+        assert!(!problem.detail.contains("planted"), "{}", problem.detail);
+    };
+    let line = public_key();
+    let account = |spec: Value, field: &str, word: &str| check(Kind::Account, spec, field, word);
+    account(json!([]), "spec", "must be an object, not a list");
+    account(json!({ "shell": "/bin/sh" }), "spec.shell", "not a known field");
+    account(json!({ "enabled": "yes" }), "spec.enabled", "boolean");
+    account(json!({ "expires_at": "tomorrow" }), "spec.expires_at", "not a time");
+    account(json!({ "expires_at": 17 }), "spec.expires_at", "must be a string");
+    account(
+        json!({ "password": "planted" }),
+        "spec.password",
+        "has 7 characters, at least 8 are needed",
+    );
+    account(
+        json!({ "password": "p".repeat(1025) }),
+        "spec.password",
+        "from 1 to 1024 bytes",
+    );
+    account(json!({ "password": "planted\nplanted" }), "spec.password", "line break");
+    account(
+        json!({ "password": ["planted secret"] }),
+        "spec.password",
+        "must be a string, not a list",
+    );
+    account(json!({ "keys": line }), "spec.keys", "must be a list, not a string");
+    account(
+        json!({ "keys": ["nonsense"] }),
+        "spec.keys[0].key",
+        "must begin with the key's algorithm",
+    );
+    account(
+        json!({ "keys": ["ssh-ed25519 planted"] }),
+        "spec.keys[0].key",
+        "could not be read",
+    );
+    account(
+        json!({ "keys": [{ "key": 7 }] }),
+        "spec.keys[0].key",
+        "must be a string",
+    );
+    account(json!({ "keys": [{}] }), "spec.keys[0].key", "is missing");
+    account(
+        json!({ "keys": [{ "key": "../../etc/shadow" }] }),
+        "spec.keys[0].key",
+        "algorithm",
+    );
+    account(
+        json!({ "keys": [{ "key": line, "x": 1 }] }),
+        "spec.keys[0].x",
+        "not a known field",
+    );
+    account(
+        json!({ "keys": [{ "key": line, "comment": "a\u{1b}b" }] }),
+        "spec.keys[0].comment",
+        "control",
+    );
+    account(json!({ "keys": [line, line] }), "spec.keys[1]", "already");
+    account(
+        json!({ "keys": vec![line.clone(); 101] }),
+        "spec.keys",
+        "101 entries, over the limit of 100",
+    );
+    account(json!({ "home": { "folder": "/a" } }), "spec.home.storage", "is missing");
+    account(
+        json!({ "home": { "storage": "..", "folder": "/a" } }),
+        "spec.home.storage",
+        "folders",
+    );
+    account(json!({ "home": { "storage": "a\nb" } }), "spec.home.storage", "U+000A");
+    account(
+        json!({ "home": { "storage": "s", "folder": "/../etc" } }),
+        "spec.home.folder",
+        "contain `.` or `..`",
+    );
+    account(
+        json!({ "home": { "storage": "s", "folder": "a" } }),
+        "spec.home.folder",
+        "beginning with `/`",
+    );
+    account(
+        json!({ "home": { "storage": "s", "folder": "/a\nb" } }),
+        "spec.home.folder",
+        "control character",
+    );
+    account(
+        json!({ "home": { "storage": "s", "folder": format!("/{}", "x".repeat(256)) } }),
+        "spec.home.folder",
+        "255",
+    );
+    account(
+        json!({ "home": { "storage": "s", "path": "/" } }),
+        "spec.home.path",
+        "not a known field",
+    );
+    account(
+        json!({ "mounts": [{ "path": "/", "storage": "s" }] }),
+        "spec.mounts[0].path",
+        "reserved for `home`",
+    );
+    account(
+        json!({ "mounts": [{ "storage": "s" }] }),
+        "spec.mounts[0].path",
+        "is missing",
+    );
+    let twice = json!({ "mounts": [{ "path": "/a", "storage": "s" }, { "path": "/a/", "storage": "t" }] });
+    account(twice, "spec.mounts[1].path", "already");
+    let grant = |grant: Value| json!({ "mounts": [{ "path": "/a", "storage": "s", "grants": [grant] }] });
+    account(
+        grant(json!({ "path": "/ab" })),
+        "spec.mounts[0].grants[0].path",
+        "outside its mount",
+    );
+    account(
+        grant(json!({ "path": "/a", "allow": ["fly"] })),
+        "spec.mounts[0].grants[0].allow[0]",
+        "must be one of `read`",
+    );
+    account(
+        grant(json!({ "may": [] })),
+        "spec.mounts[0].grants[0].may",
+        "not a known field",
+    );
+    account(
+        json!({ "allowed_networks": ["10.0.0.0/33"] }),
+        "spec.allowed_networks[0]",
+        "neither a network",
+    );
+    account(
+        json!({ "allowed_networks": ["10.0.0.1/8"] }),
+        "spec.allowed_networks[0]",
+        "10.0.0.0/8 may be meant",
+    );
+    account(
+        json!({ "allowed_networks": [8] }),
+        "spec.allowed_networks[0]",
+        "must be a string",
+    );
+    account(json!({ "max_sessions": 0 }), "spec.max_sessions", "from 1 to");
+    account(json!({ "max_sessions": -1 }), "spec.max_sessions", "from 1 to");
+    account(json!({ "max_sessions": 1.5 }), "spec.max_sessions", "from 1 to");
+
+    check(Kind::Administrator, json!({}), "spec.role", "is missing");
+    check(Kind::Administrator, json!({ "role": "god" }), "spec.role", "viewer");
+    check(Kind::ApiToken, json!({}), "spec.administrator", "is missing");
+    check(
+        Kind::ApiToken,
+        json!({ "administrator": "a/b" }),
+        "spec.administrator",
+        "separates",
+    );
+    check(
+        Kind::ApiToken,
+        json!({ "administrator": "a", "secret": "planted" }),
+        "spec.secret",
+        "not a known field",
+    );
+
+    let service = |spec: Value, field: &str, word: &str| check(Kind::Service, spec, field, word);
+    service(json!({ "host_keys": ["k"] }), "spec.port", "is missing");
+    service(json!({ "port": 0, "host_keys": ["k"] }), "spec.port", "from 1 to 65535");
+    service(
+        json!({ "port": 65536, "host_keys": ["k"] }),
+        "spec.port",
+        "from 1 to 65535",
+    );
+    service(
+        json!({ "port": "22", "host_keys": ["k"] }),
+        "spec.port",
+        "must be a number",
+    );
+    service(json!({ "port": 22 }), "spec.host_keys", "needs a host key");
+    service(
+        json!({ "port": 22, "host_keys": ["k"], "kind": "telnet" }),
+        "spec.kind",
+        "must be one of `sftp`",
+    );
+    service(
+        json!({ "port": 22, "host_keys": ["k"], "banner": "\u{1b}[2J" }),
+        "spec.banner",
+        "control",
+    );
+    service(
+        json!({ "port": 22, "host_keys": ["k"], "banner": "x".repeat(4097) }),
+        "spec.banner",
+        "4096",
+    );
+    service(
+        json!({ "port": 22, "host_keys": ["k"], "max_sessions": 0 }),
+        "spec.max_sessions",
+        "from 1 to",
+    );
+    service(
+        json!({ "port": 22, "host_keys": ["k"], "address": "nowhere" }),
+        "spec.address",
+        "IP address",
+    );
+    service(
+        json!({ "port": 22, "host_keys": ["k"], "nodes": { "a/b": {} } }),
+        "spec.nodes",
+        "separates",
+    );
+    service(
+        json!({ "port": 22, "host_keys": ["k"], "nodes": { "a": { "x": 1 } } }),
+        "spec.nodes.a.x",
+        "not a known",
+    );
+
+    check(
+        Kind::HostKey,
+        json!({ "algorithm": "dsa" }),
+        "spec.algorithm",
+        "must be one of `ed25519`",
+    );
+    check(
+        Kind::HostKey,
+        json!({ "private": "planted" }),
+        "spec.private",
+        "not a private key",
+    );
+    check(
+        Kind::HostKey,
+        json!({ "private": 1 }),
+        "spec.private",
+        "must be a string",
+    );
+
+    let storage = |root: &str, word: &str| check(Kind::Storage, json!({ "root": root }), "spec.root", word);
+    storage("srv/files", "absolute");
+    storage("/srv/../etc", "`..`");
+    storage("/", "whole machine");
+    storage("/srv\n", "control");
+    storage(&format!("/{}", "x".repeat(5000)), "limit");
+    check(Kind::Storage, json!({}), "spec.root", "is missing");
+    check(
+        Kind::Storage,
+        json!({ "root": "/a", "durability": "some" }),
+        "spec.durability",
+        "strict",
+    );
+    check(
+        Kind::Storage,
+        json!({ "root": "/a", "reserve": -1 }),
+        "spec.reserve.0",
+        "expected a size",
+    );
+
+    check(
+        Kind::Settings,
+        json!({ "login_delay": "600001ms" }),
+        "spec.login_delay",
+        "from 0s to 10m",
+    );
+    let shorter = json!({ "login_delay": "1s", "max_login_delay": "999ms" });
+    check(Kind::Settings, shorter, "spec.max_login_delay", "which is 1s");
+    check(
+        Kind::Settings,
+        json!({ "max_staged_age": "1s" }),
+        "spec.max_staged_age",
+        "from 1h",
+    );
+}
+
+#[test]
+fn settings_have_one_name() {
+    let problem = build_one(&Node::new(), Kind::Settings, "other", json!({}))
+        .err()
+        .unwrap();
+    assert!(problem.detail.contains("must be `cluster`"), "{}", problem.detail);
+}
+
+#[test]
+fn too_many_passwords_in_one_change_are_refused_before_they_cost_anything() {
+    let node = Node::new();
+    let view = node.cluster.view();
+    let context = ParseContext::new(&view, &*node.cluster, UnixMillis(0));
+    context.hashes.set(limits::HASHES_MAX);
+    let spec = json!({ "password": "long enough" });
+    let problem = build(&key(Kind::Account, "a"), spec, "spec", &context).err().unwrap();
+    assert_eq!(problem.kind, ProblemKind::TooLarge);
+}
+
+#[test]
+fn a_key_line_brings_its_comment_and_a_short_form() {
+    let line = public_key();
+    let spec = json!({ "keys": [format!("{line} alice@laptop")] });
+    let built = build_one(&Node::new(), Kind::Account, "a", spec).unwrap();
+    let shown = show_spec(&built.spec);
+    assert_eq!(shown["keys"][0]["comment"], "alice@laptop");
+    assert_eq!(shown["keys"][0]["key"], line.as_str());
+    assert!(shown["keys"][0]["fingerprint"].as_str().unwrap().starts_with("SHA256:"));
+}
+
+#[test]
+fn responses_have_the_fields_of_the_output_schema() {
+    let node = Node::new();
+    for (kind, sample) in [
+        (Kind::Account, json!({})),
+        (Kind::Administrator, json!({ "role": "owner" })),
+        (Kind::ApiToken, json!({ "administrator": "anna" })),
+        (Kind::Authority, json!({ "keys": [public_key()] })),
+        (Kind::Ban, json!({ "account": "mallory" })),
+        (
+            Kind::Certificate,
+            json!({ "self_signed": { "names": ["files.example.org"] } }),
+        ),
+        (Kind::Group, json!({})),
+        (Kind::HostKey, json!({})),
+        (Kind::Role, json!({})),
+        (Kind::Service, json!({ "port": 22, "host_keys": ["main"] })),
+        (Kind::Settings, json!({})),
+        (Kind::Storage, json!({ "root": "/srv" })),
+    ] {
+        let shown = show_spec(&build_one(&node, kind, "cluster", sample).unwrap().spec);
+        // A ban has either a network or an account.
+        let described = properties(output_schema(kind)).filter(|(name, _)| *name != "network");
+        let described: Vec<_> = described.map(|(name, _)| name).collect();
+        assert_eq!(
+            shown.as_object().unwrap().keys().collect::<Vec<_>>(),
+            described,
+            "{kind}"
+        );
+        assert!(!shown.to_string().contains(Secret::MARKER), "{shown}");
+    }
+}
+
+#[test]
+fn every_declared_default_is_valid_input() {
+    for kind in Kind::ALL {
+        crate::schema::for_each_node(&mut input_schema(kind).clone(), &mut |node| {
+            for keyword in ["default", "x-min", "x-max"] {
+                if let Some(value) = node.get(keyword).filter(|value| !value.is_null()) {
+                    let checked = validate::check(node, &mut value.clone(), keyword);
+                    assert_eq!(checked, Ok(()), "{kind}: {node}");
+                }
+            }
+        });
+    }
+}
+
+#[test]
+fn an_export_omits_defaults_including_those_that_depend_on_other_fields() {
+    let node = Node::new();
+    for (kind, minimal) in [
+        (Kind::Account, json!({})),
+        (
+            Kind::Account,
+            json!({ "home": { "storage": "s", "grants": [] }, "keys": [{ "key": public_key() }] }),
+        ),
+        (Kind::Storage, json!({ "root": "/srv", "reserve": "5GiB" })),
+        (Kind::Service, json!({ "kind": "ftp", "port": 21 })),
+        (
+            Kind::Service,
+            json!({ "kind": "ftp", "port": 21, "ftp": { "require_tls_data": true } }),
+        ),
+        (Kind::Settings, json!({ "login_delay": "1m" })),
+        (Kind::Settings, json!({ "login_delay": "1m", "max_login_delay": "2m" })),
+    ] {
+        let built = build_one(&node, kind, "cluster", minimal.clone()).unwrap();
+        assert_eq!(export(&built.spec, false).spec, Some(minimal));
+    }
+}
+
+#[test]
+fn a_storage_root_is_normalized() {
+    for root in ["/srv/files", "/srv/files//", "//srv///files"] {
+        let built = build_one(&Node::new(), Kind::Storage, "s", json!({ "root": root })).unwrap();
+        assert_eq!(show_spec(&built.spec)["root"], "/srv/files", "{root}");
+    }
+}
+
+#[test]
+fn crls_are_fetched_only_over_http_and_https() {
+    let check = |url: &str| {
+        let mut spec = json!({ "revocation_source": { "url": url } });
+        validate::check(input_schema(Kind::Authority), &mut spec, "spec")
+    };
+    for url in [
+        "http://crl.example.org/ca.crl",
+        "https://crl.example.org/ca.crl",
+        "https://[2001:db8::1]:8443/",
+    ] {
+        assert_eq!(check(url), Ok(()));
+    }
+    for url in [
+        "",
+        "crl.example.org",
+        "/ca.crl",
+        "ftp://crl.example.org/ca.crl",
+        "https://",
+        "https://user:password@crl.example.org/ca.crl",
+        &format!("https://crl.example.org/{}", "x".repeat(4096)),
+    ] {
+        assert_eq!(
+            check(url).unwrap_err().fields["field"],
+            "spec.revocation_source.url",
+            "{url}"
+        );
+    }
+}

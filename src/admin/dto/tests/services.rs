@@ -1,0 +1,159 @@
+//! The SSH, FTP and HTTP sections of a service.
+
+use super::*;
+use crate::auth::algorithms::{self, List};
+use crate::catalog::Service;
+
+/// Builds a service whose section `section` is `value`.
+fn service(kind: &str, section: &str, value: &Value) -> Result<Service, Problem> {
+    let tls = json!({ "certificates": ["c"] });
+    let spec = json!({ "kind": kind, "port": 1, "host_keys": ["k"], "tls": tls, section: value });
+    let built = build_one(&Node::new(), Kind::Service, "s", spec)?;
+    Ok(Service::from_spec(&built.spec).unwrap().clone())
+}
+
+#[test]
+fn a_response_can_be_sent_back() {
+    let compatible =
+        json!({"policy": "compatible", "ciphers": ["aes256-ctr"], "legacy_dsa": true, "rekey_size": "2MB"});
+    for (kind, section, value) in [
+        ("sftp", "ssh", json!({})),
+        ("sftp", "ssh", json!({"policy": "modern"})),
+        ("sftp", "ssh", compatible),
+        ("ftps", "ftp", json!({})),
+        (
+            "ftps",
+            "ftp",
+            json!({"passive_ports": "2000-2000", "passive_address": "192.0.2.1", "active": false}),
+        ),
+        (
+            "ftps",
+            "ftp",
+            json!({"passive_address": "ftp.example.org", "data_peer": "resumed", "minimum_rate": "1KB"}),
+        ),
+        (
+            "ftps",
+            "ftp",
+            json!({"passive_networks": [{"clients": "10.0.0.0/8", "address": "10.0.0.5"}]}),
+        ),
+        ("http", "http", json!({})),
+        (
+            "http",
+            "http",
+            json!({"file_manager": false, "webdav": false, "max_body_size": "1TiB"}),
+        ),
+        ("http", "http", json!({"redirect_port": 443, "web_session": "10m"})),
+        ("http", "http", json!({"portal_name": "Smith & Söhne <files>"})),
+        ("http", "http", json!({"portal_name": "é".repeat(100)})),
+    ] {
+        let built = service(kind, section, &value).unwrap();
+        let shown = &show_spec(&built.clone().into())[section];
+        contains(shown, &value, section);
+        assert_eq!(service(kind, section, shown).unwrap(), built);
+    }
+    assert_eq!(service("sftp", "ssh", &Value::Null), service("sftp", "ssh", &json!({})));
+}
+
+#[test]
+fn an_empty_algorithm_list_means_the_algorithms_of_the_policy() {
+    for policy in ["modern", "standard", "compatible"] {
+        let ssh = json!({"policy": policy, "key_exchanges": [], "ciphers": [], "macs": [], "host_key_algorithms": [],
+            "signature_algorithms": []});
+        let built = service("sftp", "ssh", &ssh).unwrap();
+        assert_eq!(built, service("sftp", "ssh", &json!({"policy": policy})).unwrap());
+        for list in List::ALL {
+            assert!(!algorithms::chosen(&built.ssh, list).is_empty(), "{policy}: {list:?}");
+        }
+    }
+}
+
+#[test]
+fn a_portal_name_is_trimmed() {
+    for (given, name) in [("  ", ""), (" Smith & Sons ", "Smith & Sons")] {
+        let built = service("https", "http", &json!({ "portal_name": given })).unwrap();
+        assert_eq!(built.http.portal_name, name);
+    }
+}
+
+#[test]
+fn a_rejection_names_the_field_and_the_reason() {
+    let check = |kind: &str, section: &str, value: Value, field: &str, reason: &str| {
+        let problem = service(kind, section, &value).unwrap_err();
+        assert_eq!(problem.fields["field"], format!("spec.{section}{field}"), "{value}");
+        assert!(problem.detail.contains(reason), "{value}: {}", problem.detail);
+    };
+    let ssh = |value, field, reason| check("sftp", "ssh", value, field, reason);
+    ssh(json!([]), "", "object");
+    ssh(json!({"policy": "paranoid"}), ".policy", "modern");
+    ssh(json!({"cyphers": []}), ".cyphers", "ciphers");
+    ssh(json!({"ciphers": ["aes256-cbc"]}), ".ciphers", "too weak");
+    ssh(json!({"ciphers": ["aes256-cbc"]}), ".ciphers", "aes256-gcm@openssh.com");
+    ssh(
+        json!({"key_exchanges": ["x"]}),
+        ".key_exchanges",
+        "mlkem768x25519-sha256",
+    );
+    ssh(json!({"macs": ["hmac-sha2-256", "hmac-sha2-256"]}), ".macs", "twice");
+    ssh(
+        json!({"signature_algorithms": ["ssh-dss"]}),
+        ".signature_algorithms",
+        "legacy_dsa",
+    );
+    ssh(json!({"rekey_size": 5}), ".rekey_size", "must be from 1MiB to 1GiB");
+    ssh(
+        json!({"rekey_interval": 0}),
+        ".rekey_interval",
+        "must be from 10s to 1d",
+    );
+    ssh(json!({"rekey_interval": 600}), ".rekey_interval", "with a unit");
+
+    let ftp = |value, field, reason| check("ftps", "ftp", value, field, reason);
+    ftp(json!([]), "", "object");
+    for ports in ["50000", "1000-2000", "3000-2000", "3000-70000"] {
+        ftp(
+            json!({"passive_ports": ports}),
+            ".passive_ports",
+            "first and the last port, from 1024",
+        );
+    }
+    for address in ["300.1.1.1", "a b"] {
+        ftp(
+            json!({"passive_address": address}),
+            ".passive_address",
+            "name of a host",
+        );
+    }
+    ftp(
+        json!({"passive_networks": [{"clients": "10.0.0.0/8"}]}),
+        ".passive_networks[0].address",
+        "missing",
+    );
+    ftp(
+        json!({"passive_networks": [{"clients": "x", "address": "a"}]}),
+        ".passive_networks[0].clients",
+        "network",
+    );
+    ftp(json!({"data_peer": "any"}), ".data_peer", "same-address");
+    ftp(json!({"data_idle": 0}), ".data_idle", "from 1s");
+    ftp(json!({"ports": 1}), ".ports", "passive_ports");
+
+    check(
+        "https",
+        "http",
+        json!({"redirect_port": 443}),
+        ".redirect_port",
+        "kind `http`",
+    );
+    let http = |value, field, reason| check("http", "http", value, field, reason);
+    http(json!([]), "", "object");
+    http(json!({"redirect_port": 0}), ".redirect_port", "65535");
+    http(json!({"web_session": "5s"}), ".web_session", "from 1m");
+    http(
+        json!({"portal_name": "é".repeat(101)}),
+        ".portal_name",
+        "101 characters, over the limit of 100",
+    );
+    http(json!({"portal_name": "Smith\n"}), ".portal_name", "control character");
+    http(json!({"portal_name": ["Smith"]}), ".portal_name", "must be a string");
+    http(json!({"dav": true}), ".dav", "webdav");
+}

@@ -1,0 +1,248 @@
+//! Validates the JSON of a request against a simplified schema.
+//!
+//! An error names the field and never repeats a string value, which could be a secret.
+
+use std::fmt::Display;
+use std::str::FromStr;
+
+use serde::Deserialize;
+use serde_json::{Map, Value};
+
+use super::fields::type_of;
+use super::join;
+use crate::admin::problem::Problem;
+use crate::catalog::pattern::{Scope, Syntax};
+use crate::catalog::{Network, Pattern};
+use crate::clock::UnixMillis;
+use crate::ids::Name;
+use crate::path::VirtualPath;
+use crate::schema::{is_required, member, properties, type_name, variant};
+use crate::units::{ByteSize, TimeSpan};
+
+/// Validates `value`, and removes its read-only fields and the nulls that stand for "use the default".
+pub(super) fn check(schema: &Value, value: &mut Value, path: &str) -> Result<(), Problem> {
+    check_value(schema, value, path, false)
+}
+
+/// `verbatim` is true inside a field whose strings may contain any character.
+fn check_value(declared: &Value, value: &mut Value, path: &str, verbatim: bool) -> Result<(), Problem> {
+    let schema = variant(declared, value);
+    let verbatim = verbatim || declared["x-verbatim"] == true || schema["x-secret"] == true;
+    if let Some(variants) = schema["anyOf"].as_array() {
+        let forms: Vec<_> = variants.iter().map(describe).collect();
+        return Err(Problem::invalid(path, format!("must be {}", forms.join(" or "))));
+    }
+    match (schema["format"].as_str(), schema["type"].as_str()) {
+        (Some("duration"), _) => return check_quantity::<TimeSpan>(schema, value, path),
+        (Some("size"), _) => return check_quantity::<ByteSize>(schema, value, path),
+        (_, Some("integer")) if value.is_number() => return check_integer(schema, value, path),
+        (_, Some("number")) if value.is_number() => return Ok(()),
+        (_, Some(expected)) if expected != type_name(value) => {
+            let reason = format!("must be {}, not {}", describe_type(schema), type_of(value));
+            return Err(Problem::invalid(path, reason));
+        }
+        _ => {}
+    }
+    match value {
+        Value::String(text) => check_string(schema, text, path, verbatim),
+        Value::Array(items) => {
+            check_count(items.len(), "entries", &schema["minItems"], &schema["maxItems"], path)?;
+            for index in 0..items.len() {
+                let path = format!("{path}[{index}]");
+                check_value(&schema["items"], &mut items[index], &path, verbatim)?;
+                if schema["uniqueItems"] == true && items[..index].contains(&items[index]) {
+                    return Err(Problem::invalid(&path, "is named twice"));
+                }
+            }
+            Ok(())
+        }
+        Value::Object(fields) => {
+            if declared.get("anyOf").is_some() {
+                // The fields of the other alternatives may be given as null.
+                fields.retain(|name, value| !value.is_null() || member(schema, name).is_some());
+            }
+            check_object(schema, fields, path, verbatim)
+        }
+        _ => Ok(()),
+    }
+}
+
+fn check_object(schema: &Value, fields: &mut Map<String, Value>, path: &str, verbatim: bool) -> Result<(), Problem> {
+    let field_path = |name: &str| join(path, &name.chars().take(64).collect::<String>());
+    check_count(fields.len(), "entries", &Value::Null, &schema["maxProperties"], path)?;
+    if let Some(unknown) = fields.keys().find(|name| member(schema, name).is_none()) {
+        let known = quoted(properties(schema).map(|(name, _)| name.as_str()));
+        let reason = format!("is not a known field; known are {known}");
+        return Err(Problem::invalid(&field_path(unknown), reason));
+    }
+    fields.retain(|name, value| {
+        member(schema, name).is_some_and(|field| field["readOnly"] != true && (!value.is_null() || keeps_null(field)))
+    });
+    for (name, value) in fields.iter_mut().filter(|(_, value)| !value.is_null()) {
+        check_value(
+            member(schema, name).unwrap_or(&Value::Null),
+            value,
+            &field_path(name),
+            verbatim,
+        )?;
+    }
+    let mut required = strings(&schema["required"]);
+    if let Some(name) = required.find(|name| !fields.contains_key(*name) && !keeps_null(&schema["properties"][name])) {
+        return Err(Problem::invalid(&field_path(name), "is missing"));
+    }
+    let given = strings(&schema["x-exclusive"]).filter(|name| fields.contains_key(*name));
+    if given.count() > 1 || (schema["x-exclusive-required"] == true && !has_exclusive(schema, fields)) {
+        let reason = format!("must have one of {}", quoted(strings(&schema["x-exclusive"])));
+        return Err(Problem::invalid(path, reason));
+    }
+    Ok(())
+}
+
+fn has_exclusive(schema: &Value, fields: &Map<String, Value>) -> bool {
+    strings(&schema["x-exclusive"]).any(|name| fields.contains_key(name))
+}
+
+/// Returns whether omitting the field keeps its current value, so that only null removes it.
+pub(super) fn keeps_null(field: &Value) -> bool {
+    field["x-keep"] == true || field["x-secret"] == true
+}
+
+fn check_integer(schema: &Value, value: &Value, path: &str) -> Result<(), Problem> {
+    let integer = |value: &Value| value.as_number()?.as_i128();
+    let type_max = match schema["format"].as_str() {
+        Some("uint32") => u32::MAX.into(),
+        _ => u64::MAX.into(),
+    };
+    let min = integer(&schema["minimum"]).unwrap_or(i64::MIN.into());
+    let max = integer(&schema["maximum"]).unwrap_or(type_max);
+    match integer(value).is_some_and(|number| (min..=max).contains(&number)) {
+        true => Ok(()),
+        false => Err(Problem::invalid(
+            path,
+            format!("is {value}, but must be from {min} to {max}"),
+        )),
+    }
+}
+
+/// Checks a duration or size against `x-min`, `x-max` and `x-allow-zero`.
+fn check_quantity<T>(schema: &Value, value: &Value, path: &str) -> Result<(), Problem>
+where
+    T: for<'de> Deserialize<'de> + Ord + Default + Display,
+{
+    let parse = |value| T::deserialize(value).map_err(|error| not_acceptable(path, error));
+    let quantity = parse(value)?;
+    let min = schema.get("x-min").map(parse).transpose()?.unwrap_or_default();
+    let max = schema.get("x-max").map(parse).transpose()?;
+    let or_zero = if schema["x-allow-zero"] == true { "0 or " } else { "" };
+    let in_range = quantity >= min && max.as_ref().is_none_or(|max| quantity <= *max);
+    if in_range || (!or_zero.is_empty() && quantity == T::default()) {
+        return Ok(());
+    }
+    let range = max.map_or_else(|| format!("at least {min}"), |max| format!("from {min} to {max}"));
+    Err(Problem::invalid(
+        path,
+        format!("is {quantity}, but must be {or_zero}{range}"),
+    ))
+}
+
+fn check_string(schema: &Value, text: &str, path: &str, verbatim: bool) -> Result<(), Problem> {
+    let invalid = |reason: &str| Err(Problem::invalid(path, reason));
+    if schema.get("enum").is_some() && !strings(&schema["enum"]).any(|known| known == text) {
+        return invalid(&format!("must be one of {}", quoted(strings(&schema["enum"]))));
+    }
+    let format = schema["format"].as_str().unwrap_or_default();
+    if format == "name" {
+        return Name::parse(text).map(drop).map_err(|error| not_acceptable(path, error));
+    }
+    check_count(
+        text.chars().count(),
+        "characters",
+        &schema["minLength"],
+        &schema["maxLength"],
+        path,
+    )?;
+    let is_allowed = |character| matches!(character, '\n' | '\t') && schema["x-multiline"] == true;
+    let verbatim = verbatim || matches!(format, "glob" | "byte-regex");
+    if !verbatim && text.contains(|character: char| character.is_control() && !is_allowed(character)) {
+        return invalid("contains a control character");
+    }
+    let pattern = |syntax| Pattern::parse(syntax, Scope::Path, text).map_err(|error| Problem::invalid(path, error));
+    match format {
+        "path" if !text.starts_with('/') => invalid("must be an absolute path, beginning with `/`"),
+        "path" if text.split('/').any(|part| part == "." || part == "..") => invalid("must not contain `.` or `..`"),
+        "path" => VirtualPath::parse(text.as_bytes())
+            .map(drop)
+            .map_err(|error| not_acceptable(path, error)),
+        "date-time" => UnixMillis::from_rfc3339(text)
+            .map(drop)
+            .map_err(|error| not_acceptable(path, error)),
+        "network" => match Network::from_str(text).map_err(|error| Problem::invalid(path, error))? {
+            Network(network) if network != network.trunc() => {
+                invalid(&format!("has host bits set; {} may be meant", network.trunc()))
+            }
+            _ => Ok(()),
+        },
+        "glob" => pattern(Syntax::Glob).map(drop),
+        "byte-regex" => pattern(Syntax::Regex).map(drop),
+        "time-zone" if jiff::tz::TimeZone::get(text).is_err() => invalid("is not a time zone such as Europe/Berlin"),
+        "http-url" if !text.parse().is_ok_and(|uri| is_http_url(&uri)) => {
+            invalid("must be an `http://` or `https://` URL without a user name")
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Credentials in a URL are rejected because every viewer could read them.
+fn is_http_url(uri: &http::Uri) -> bool {
+    let server = uri.authority();
+    let names_server = server.is_some_and(|server| !server.host().is_empty() && !server.as_str().contains('@'));
+    names_server && matches!(uri.scheme_str(), Some("http" | "https"))
+}
+
+fn check_count(count: usize, unit: &str, min: &Value, max: &Value, path: &str) -> Result<(), Problem> {
+    let reason = match (min.as_u64(), max.as_u64()) {
+        (Some(1..), _) if count == 0 => "is empty".to_owned(),
+        (Some(min), _) if (count as u64) < min => format!("has {count} {unit}, but needs at least {min}"),
+        (_, Some(max)) if count as u64 > max => format!("has {count} {unit}, over the limit of {max}"),
+        _ => return Ok(()),
+    };
+    Err(Problem::invalid(path, reason))
+}
+
+fn not_acceptable(path: &str, error: impl Display) -> Problem {
+    Problem::invalid(path, format!("is not acceptable: {error}"))
+}
+
+fn describe_type(schema: &Value) -> &'static str {
+    match schema["type"].as_str() {
+        Some("boolean") => "a boolean",
+        Some("integer" | "number") => "a number",
+        Some("array") => "a list",
+        Some("object") => "an object",
+        _ => "a string",
+    }
+}
+
+/// Describes one alternative of a union.
+fn describe(schema: &Value) -> String {
+    let fields = properties(schema).filter(|(name, _)| is_required(schema, name));
+    let fields: Vec<_> = fields
+        .map(|(name, field)| match field["const"].as_str() {
+            Some(tag) => format!("`{name}: {tag}`"),
+            None => format!("`{name}`"),
+        })
+        .collect();
+    match schema["const"].as_str() {
+        Some(constant) => format!("`{constant}`"),
+        None if fields.is_empty() => describe_type(schema).to_owned(),
+        None => format!("an object with {}", fields.join(" and ")),
+    }
+}
+
+fn strings(list: &Value) -> impl Iterator<Item = &str> {
+    list.as_array().into_iter().flatten().filter_map(Value::as_str)
+}
+
+fn quoted<'a>(names: impl Iterator<Item = &'a str>) -> String {
+    names.map(|name| format!("`{name}`")).collect::<Vec<_>>().join(", ")
+}

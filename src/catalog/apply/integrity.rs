@@ -1,0 +1,154 @@
+//! Rules that involve several objects. They are checked against the state after a change.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Touched;
+use crate::catalog::limits::{BANS_MAX, INHERITED_MAX};
+use crate::catalog::{
+    AdminRole, AuthorityKind, Kind, ObjectKey, ObjectMap, Ref, Registered, Rejection, Spec, View, Violation, inherit,
+};
+use crate::ids::Name;
+
+/// Checks every rule that the changes in `touched` could have broken.
+pub(super) fn check(next: &View, touched: &Touched) -> Result<(), Rejection> {
+    for (key, put) in touched {
+        let Some(put) = put else {
+            if let Some(by) = referrer(next, key) {
+                return Err(Rejection::InUse { key: key.clone(), by });
+            }
+            continue;
+        };
+        let mut references = put.object.spec.references().into_iter();
+        if let Some(to) = references.find(|to| !next.contains(to.kind, &to.name)) {
+            return Err(Rejection::Dangling { from: key.clone(), to });
+        }
+    }
+    for (key, put) in touched {
+        if key.kind.info().singleton.is_some_and(|name| name != key.name.as_str()) {
+            return Err(Violation::SingletonName { kind: key.kind }.into());
+        }
+        if let Some(Spec::Account(account)) = put.as_ref().map(|put| &put.object.spec)
+            && !inherit::is_bounded(next, account)
+        {
+            return Err(Violation::InheritsTooMany { key: key.clone() }.into());
+        }
+    }
+    let touches = |kinds: &[Kind]| touched.keys().any(|key| kinds.contains(&key.kind));
+    if touches(&[Kind::Service]) {
+        check_ports(next)?;
+    }
+    if touches(&[Kind::Service, Kind::Certificate, Kind::Authority]) {
+        check_trust(next)?;
+    }
+    if touches(&[Kind::Group, Kind::Role]) {
+        check_inheritance(&next.groups, |group| &group.groups)?;
+        check_inheritance(&next.roles, |role| &role.roles)?;
+        check_members(next)?;
+    }
+    if next.bans.len() > BANS_MAX {
+        return Err(Violation::TooManyBans.into());
+    }
+    let mut administrators = next.administrators.values().map(|object| &object.spec);
+    if touches(&[Kind::Administrator]) && !administrators.any(|one| one.enabled && one.role == AdminRole::Owner) {
+        return Err(Violation::LastOwner.into());
+    }
+    Ok(())
+}
+
+/// Returns an object that refers to `key`, if there is one.
+fn referrer(view: &View, key: &ObjectKey) -> Option<ObjectKey> {
+    let mut kinds = Kind::ALL
+        .into_iter()
+        .filter(|kind| kind.referenced_kinds().contains(&key.kind));
+    kinds.find_map(|kind| {
+        let mut candidates = view.objects(kind).mentioning(key.name.as_str());
+        let name = candidates.find(|object| object.spec.references().contains(key))?.name;
+        Some(ObjectKey { kind, name })
+    })
+}
+
+/// Checks that no object inherits from itself, or from too many others.
+fn check_inheritance<T: Registered>(objects: &ObjectMap<T>, parents: fn(&T) -> &[Ref<T>]) -> Result<(), Violation> {
+    for start in objects.keys() {
+        let key = || ObjectKey {
+            kind: T::KIND,
+            name: start.clone(),
+        };
+        let mut inherited: BTreeSet<&Name> = BTreeSet::new();
+        let mut pending = vec![start];
+        while let Some(name) = pending.pop() {
+            for parent in objects.get(name).into_iter().flat_map(|object| parents(&object.spec)) {
+                if parent.name() == start {
+                    let (key, through) = (key(), name.clone());
+                    return Err(Violation::InheritanceCycle { key, through });
+                }
+                if inherited.insert(parent) {
+                    pending.push(parent);
+                }
+            }
+            if inherited.len() > INHERITED_MAX {
+                return Err(Violation::InheritsTooMany { key: key() });
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Checks that a changed group or role takes no account over the inheritance limit, which would deny it everything.
+fn check_members(view: &View) -> Result<(), Violation> {
+    if view.groups.len() <= INHERITED_MAX && view.roles.len() <= INHERITED_MAX {
+        return Ok(());
+    }
+    let mut accounts = view.accounts.one_of_each_membership();
+    match accounts.find(|account| !inherit::is_bounded(view, &account.spec)) {
+        Some(account) => Err(Violation::MemberInheritsTooMany {
+            account: account.name.clone(),
+        }),
+        None => Ok(()),
+    }
+}
+
+/// Checks that no two enabled services use the same port.
+fn check_ports(view: &View) -> Result<(), Violation> {
+    let mut ports = BTreeMap::new();
+    for service in view.services.values().filter(|service| service.spec.enabled) {
+        let (port, second) = (service.spec.port, service.name.clone());
+        if let Some(first) = ports.insert(port, second.clone()) {
+            return Err(Violation::PortConflict { first, second, port });
+        }
+    }
+    Ok(())
+}
+
+/// Checks that each service has usable certificates, and trusts only CAs of the right kind.
+fn check_trust(view: &View) -> Result<(), Violation> {
+    for object in view.services.values() {
+        let (service, spec) = (object.name.clone(), &object.spec);
+        if spec.kind.is_tls() && spec.enabled && spec.tls.certificates.is_empty() {
+            return Err(Violation::NoCertificate { service });
+        }
+        let mut certificates = spec
+            .tls
+            .certificates
+            .iter()
+            .filter_map(|name| view.certificates.get(name.name()));
+        if let Some(unsigned) = certificates.find(|certificate| certificate.spec.issued.is_none()) {
+            let certificate = unsigned.name.clone();
+            return Err(Violation::UnsignedCertificate { service, certificate });
+        }
+        for (names, needed) in [
+            (&spec.tls.authorities, AuthorityKind::TlsClient),
+            (&spec.user_authorities, AuthorityKind::SshUser),
+        ] {
+            let mut authorities = names.iter().filter_map(|name| view.authorities.get(name.name()));
+            if let Some(wrong) = authorities.find(|authority| authority.spec.kind != needed) {
+                return Err(Violation::WrongAuthorityKind {
+                    service,
+                    authority: wrong.name.clone(),
+                    needed,
+                });
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,408 @@
+//! The catalog's state machine. Applying a command is deterministic and always has an outcome.
+//!
+//! Each spec was validated before it was proposed. Apply checks what depends on the current state: authorization,
+//! preconditions and the rules in `integrity`.
+
+mod integrity;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use argosy_cluster::{Applied, ApplyContext, Change, CodecError, RestoreError, StateMachine, StoredRow, interlaced};
+
+use super::ephemeral::EphemeralKey;
+use super::history::{self, Kept, Record};
+use super::{
+    Account, Actor, AdminRole, Ban, Command, Deleted, Denial, EncodedCommand, Expected, Kind, Object, ObjectKey,
+    Outcome, OwnCredential, Rejection, Spec, Transaction, View, Violation, codec, feature_level, limits,
+};
+use crate::clock::UnixMillis;
+use crate::ids::Name;
+
+/// The replicated catalog.
+#[derive(Debug, Default)]
+pub struct Catalog {
+    view: View,
+    history: Kept,
+    /// The rows of the objects whose store does not retain them. The history copies earlier versions from here.
+    rows: BTreeMap<ObjectKey, Arc<[u8]>>,
+}
+
+/// An object that a command puts, with its row.
+struct Put {
+    object: Object<Spec>,
+    row: Arc<[u8]>,
+}
+
+/// The objects that a command puts (`Some`) or deletes (`None`).
+type Touched = BTreeMap<ObjectKey, Option<Put>>;
+
+impl StateMachine for Catalog {
+    type Command = EncodedCommand;
+    type Outcome = Outcome;
+    type View = View;
+
+    const FEATURE_LEVEL_MAX: u32 = feature_level::NEWEST;
+
+    fn encode_command(command: &EncodedCommand) -> Vec<u8> {
+        command.to_bytes()
+    }
+
+    fn decode_command(bytes: &[u8]) -> Result<EncodedCommand, CodecError> {
+        EncodedCommand::from_bytes(bytes)
+    }
+
+    fn encode_outcome(outcome: &Outcome) -> Vec<u8> {
+        codec::encode(outcome)
+    }
+
+    fn decode_outcome(bytes: &[u8]) -> Result<Outcome, CodecError> {
+        codec::decode("outcome", bytes)
+    }
+
+    fn kept_on_disk(key: &[u8]) -> bool {
+        key.starts_with(history::ROW_PREFIX)
+    }
+
+    fn restore(rows: &mut dyn Iterator<Item = StoredRow<'_>>) -> Result<Self, RestoreError> {
+        let mut catalog = Self::default();
+        for (key, row) in interlaced(rows) {
+            if let Some((revision, index)) = history::parse_row_key(key) {
+                catalog.history.restore(revision, index);
+            } else if let Some(account) = codec::parse_seen_key(key) {
+                let day = codec::decode("day of last use", row)?;
+                catalog.view.seen.insert(account, day);
+            } else if let Some(key) = codec::parse_ephemeral_key(key) {
+                codec::restore_ephemeral(&mut catalog.view.held, key, row)?;
+            } else {
+                let key = codec::parse_row_key(key)?;
+                let object = codec::decode_row(key.kind, row)?;
+                if object.name != key.name {
+                    return Err(CodecError {
+                        what: "object row",
+                        reason: format!("the row of {key} holds another object"),
+                    });
+                }
+                catalog.view.objects_mut(key.kind).store(&object, row);
+                catalog.replace_row(&key, Some(row));
+            }
+        }
+        catalog.view.deleted = Deleted::after(catalog.history.newest());
+        Ok(catalog)
+    }
+
+    fn apply(&mut self, context: ApplyContext, command: &EncodedCommand) -> Applied<Outcome> {
+        let (outcome, changes) = match self.try_apply(context.revision, command) {
+            Ok(changes) => (Outcome::Applied, changes),
+            Err(rejection) => (Outcome::Rejected(rejection), Vec::new()),
+        };
+        Applied { outcome, changes }
+    }
+
+    fn view(&self, revision: u64) -> View {
+        View {
+            revision,
+            bans_told_after: self.history.share_whole_after(),
+            ..self.view.clone()
+        }
+    }
+}
+
+impl Catalog {
+    /// Returns the outcome that `command` would have on `view`, without changing anything.
+    pub fn dry_run(view: &View, command: &EncodedCommand) -> Outcome {
+        let mut copy = Self {
+            view: view.clone(),
+            ..Self::default()
+        };
+        let result = copy.try_apply(view.revision + 1, command);
+        result.map_or_else(Outcome::Rejected, |_| Outcome::Applied)
+    }
+
+    /// Applies a command and returns the changed rows. On error the catalog is unchanged.
+    fn try_apply(&mut self, revision: u64, command: &EncodedCommand) -> Result<Vec<Change>, Rejection> {
+        authorize(&self.view, command)?;
+        check_limits(&command.transaction)?;
+        check_preconditions(&self.view, &command.transaction)?;
+
+        // Cloning is cheap because the maps share their structure.
+        let mut next = self.view.clone();
+        let touched = change_objects(&mut next, revision, command);
+        integrity::check(&next, &touched)?;
+        let ephemeral = change_ephemeral(&mut next, command, &touched)?;
+
+        let before = std::mem::replace(&mut self.view, next);
+        let mut changes = Vec::new();
+        for (key, _) in touched.iter().filter(|(_, put)| put.is_none()) {
+            self.view.deleted.add(revision, key.clone());
+            if key.kind == Kind::Account && self.view.seen.remove(&key.name).is_some() {
+                let key = codec::seen_key(&key.name);
+                changes.push(Change { key, value: None });
+            }
+        }
+        changes.extend(ephemeral.into_iter().map(|key| Change {
+            key: codec::ephemeral_key(key),
+            value: codec::encode_ephemeral(&self.view.held, key).map(Into::into),
+        }));
+        changes.extend(self.record_history(revision, command, &before, touched));
+        changes.extend(self.record_usage(&command.transaction.seen));
+        Ok(changes)
+    }
+
+    /// Updates [`Self::rows`] after the view has been changed, and returns the row that was there before.
+    fn replace_row(&mut self, key: &ObjectKey, row: Option<&Arc<[u8]>>) -> Option<Arc<[u8]>> {
+        match row {
+            Some(_) if self.view.objects(key.kind).row(key.name.as_str()).is_some() => None,
+            Some(row) => self.rows.insert(key.clone(), row.clone()),
+            None => self.rows.remove(key),
+        }
+    }
+
+    /// Returns the rows of the touched objects and of their history, and the removal of expired history rows.
+    fn record_history(&mut self, revision: u64, command: &Command, before: &View, touched: Touched) -> Vec<Change> {
+        let requested_deletes: BTreeSet<_> = command.transaction.deletes.iter().collect();
+        let mut changes = Vec::with_capacity(touched.len());
+        for (key, put) in touched {
+            let (after, row) = put.map(|put| (put.object, put.row)).unzip();
+            let previous_row = self.replace_row(&key, row.as_ref());
+            let previous_row = previous_row.or_else(|| before.objects(key.kind).row(key.name.as_str()));
+            let record = Record {
+                revision,
+                actor: command.actor.to_string(),
+                from: command.from,
+                at: command.at,
+                before: before.object(&key),
+                after,
+                key,
+            };
+            let history = Change {
+                key: self.history.add(&record, record.share(command, &requested_deletes)),
+                value: Some(codec::encode_record(&record, previous_row.as_deref(), row.as_deref()).into()),
+            };
+            let key = codec::row_key(&record.key);
+            changes.push([history, Change { key, value: row }]);
+        }
+        interlaced(changes).flatten().chain(self.history.make_room()).collect()
+    }
+
+    /// Records the day on which each account was last used.
+    fn record_usage(&mut self, seen: &[(Name, u32)]) -> Vec<Change> {
+        let mut changes = Vec::new();
+        for (account, day) in seen {
+            if self.view.accounts.contains_key(account) && self.view.seen.get(account) < Some(day) {
+                self.view.seen.insert(account.clone(), *day);
+                changes.push(Change {
+                    key: codec::seen_key(account),
+                    value: Some(codec::encode(day).into()),
+                });
+            }
+        }
+        changes
+    }
+}
+
+/// Performs the deletes and puts of `command` on `next`, and evicts excess automatic bans.
+fn change_objects(next: &mut View, revision: u64, command: &EncodedCommand) -> Touched {
+    let mut touched = Touched::new();
+    for key in &command.transaction.deletes {
+        if next.objects_mut(key.kind).delete(key.name.as_str()) {
+            touched.insert(key.clone(), None);
+        }
+    }
+    for (name, spec, encoded) in interlaced(command.puts()) {
+        let (kind, name) = (spec.kind(), name.clone());
+        let object = Object {
+            name: name.clone(),
+            spec: spec.clone(),
+            revision,
+            changed_by: command.actor.to_string(),
+            changed_at: command.at,
+        };
+        let row = codec::encode_row(&object, encoded);
+        next.objects_mut(kind).store(&object, &row);
+        touched.insert(ObjectKey { kind, name }, Some(Put { object, row }));
+    }
+    if touched.keys().any(|key| key.kind == Kind::Ban) {
+        for name in Ban::excess(&next.bans, revision) {
+            next.bans.remove(&name);
+            touched.insert(ObjectKey { kind: Kind::Ban, name }, None);
+        }
+    }
+    touched
+}
+
+/// Changes locks and revoked web sessions, and returns the keys of the rows to write or remove.
+fn change_ephemeral(
+    next: &mut View,
+    command: &Command,
+    touched: &Touched,
+) -> Result<BTreeSet<EphemeralKey>, Rejection> {
+    let mut changed = BTreeSet::new();
+    for operation in &command.transaction.held {
+        changed.extend(next.held.change(operation, command.at)?);
+    }
+    if !changed.is_empty() {
+        changed.extend(next.held.forget(command.at, limits::FORGOTTEN_AT_ONCE));
+    }
+    for (key, put) in touched {
+        if key.kind == Kind::Account && put.is_none() {
+            changed.extend(next.held.release_all(&key.name));
+        }
+    }
+    Ok(changed)
+}
+
+/// Returns the role that `actor` has in `view` at the time `at`.
+pub fn authority(view: &View, actor: &Actor, at: UnixMillis) -> Result<AdminRole, Denial> {
+    let (name, token, secret_hash) = match actor {
+        Actor::Root { .. } => return Ok(AdminRole::Owner),
+        Actor::Account { .. } => return Err(Denial::NotAdministrator),
+        Actor::Administrator {
+            name,
+            token,
+            secret_hash,
+        } => (name, token.clone(), secret_hash),
+    };
+    let key = ObjectKey {
+        kind: Kind::Administrator,
+        name: name.clone(),
+    };
+    let Some(administrator) = view.administrators.get(name) else {
+        return Err(Denial::ActorDeleted { key });
+    };
+    if !administrator.spec.enabled {
+        return Err(Denial::ActorDisabled { key });
+    }
+    match view.api_tokens.get(&token).map(|object| &object.spec) {
+        None => Err(Denial::TokenDeleted { token }),
+        Some(stored) if stored.administrator != *name => Err(Denial::TokenReassigned {
+            token,
+            administrator: key.name,
+        }),
+        Some(stored) if stored.secret_hash != *secret_hash => Err(Denial::TokenRotated { token }),
+        Some(stored) if stored.expires_at.is_some_and(|end| end <= at) => Err(Denial::TokenExpired { token }),
+        Some(_) => Ok(administrator.spec.role),
+    }
+}
+
+fn authorize(view: &View, command: &Command) -> Result<(), Denial> {
+    let transaction = &command.transaction;
+    if !transaction.seen.is_empty() && !matches!(command.actor, Actor::Root { .. }) {
+        return Err(Denial::UsageReportByNonNode);
+    }
+    if let Actor::Account { name } = &command.actor {
+        return authorize_account(view, name, transaction, command.at);
+    }
+    let role = authority(view, &command.actor, command.at)?;
+    if !transaction.held.is_empty() && role < AdminRole::Operator {
+        let actor = command.actor.to_string();
+        return Err(Denial::EphemeralByViewer { actor });
+    }
+    let puts = transaction.puts.iter().map(|(_, spec)| spec.kind());
+    let mut kinds = puts.chain(transaction.deletes.iter().map(|key| key.kind));
+    match kinds.find(|kind| role < kind.info().write_role) {
+        Some(kind) => Err(Denial::RoleTooLow {
+            kind,
+            needed: kind.info().write_role,
+            actor: command.actor.to_string(),
+            role,
+        }),
+        None => Ok(()),
+    }
+}
+
+/// An account may change its own unlocked credentials, or its own locks and web sessions.
+fn authorize_account(view: &View, name: &Name, transaction: &Transaction, at: UnixMillis) -> Result<(), Denial> {
+    let account = name.clone();
+    let key = ObjectKey {
+        kind: Kind::Account,
+        name: name.clone(),
+    };
+    let Some(current) = view.accounts.get(name) else {
+        return Err(Denial::ActorDeleted { key });
+    };
+    let before = &current.spec;
+    if !before.enabled {
+        return Err(Denial::ActorDisabled { key });
+    }
+    if !transaction.held.is_empty() {
+        let alone = transaction.puts.is_empty() && transaction.deletes.is_empty();
+        let own = transaction.held.iter().all(|operation| operation.account() == name);
+        return (alone && own)
+            .then_some(())
+            .ok_or(Denial::EphemeralOfOthers { account });
+    }
+    let [(put, Spec::Account(spec))] = transaction.puts.as_slice() else {
+        return Err(Denial::NotSelfService { account });
+    };
+    let with_old_credentials = Account {
+        password: before.password.clone(),
+        password_state: before.password_state.clone(),
+        keys: before.keys.clone(),
+        tokens: before.tokens.clone(),
+        ..spec.clone()
+    };
+    if put != name || with_old_credentials != *before || !transaction.deletes.is_empty() {
+        return Err(Denial::NotSelfService { account });
+    }
+    // A password that must be changed can be changed even if it is locked.
+    let must_change = before.password_state.is_over(view.settings().passwords.max_age, at);
+    let password_changed = (&spec.password, &spec.password_state) != (&before.password, &before.password_state);
+    for (credential, changed) in [
+        (OwnCredential::Password, password_changed && !must_change),
+        (OwnCredential::Keys, spec.keys != before.keys),
+        (OwnCredential::Tokens, spec.tokens != before.tokens),
+    ] {
+        if changed && before.locked_credentials.contains(&credential) {
+            return Err(Denial::CredentialLocked { account, credential });
+        }
+    }
+    if spec.keys.len() > limits::KEYS_MAX || spec.tokens.len() > limits::TOKENS_MAX {
+        return Err(Denial::TooManyCredentials { account });
+    }
+    Ok(())
+}
+
+fn check_limits(transaction: &Transaction) -> Result<(), Violation> {
+    let steps = transaction.puts.len() + transaction.deletes.len();
+    if steps > limits::STEPS_MAX {
+        return Err(Violation::TooManySteps { steps });
+    }
+    if transaction.seen.len() > limits::SEEN_MAX {
+        return Err(Violation::UsageReportTooLarge);
+    }
+    if transaction.held.len() > limits::HOLDINGS_MAX {
+        return Err(Violation::TooManyEphemeralOps);
+    }
+    let puts = transaction.puts.iter().map(|(name, spec)| ObjectKey {
+        kind: spec.kind(),
+        name: name.clone(),
+    });
+    let mut named = BTreeSet::new();
+    match puts
+        .chain(transaction.deletes.iter().cloned())
+        .find_map(|key| named.replace(key))
+    {
+        Some(key) => Err(Violation::DuplicateKey { key }),
+        None => Ok(()),
+    }
+}
+
+fn check_preconditions(view: &View, transaction: &Transaction) -> Result<(), Rejection> {
+    for (key, expected) in &transaction.expected {
+        let current = view.revision_of(key);
+        let is_met = match expected {
+            Expected::Absent => current.is_none(),
+            Expected::Present => current.is_some(),
+            Expected::Revision(revision) => current == Some(*revision),
+        };
+        if !is_met {
+            let key = key.clone();
+            return Err(Rejection::Stale { key, current });
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,370 @@
+//! The stored encoding of commands, outcomes and rows.
+//!
+//! Every value is a format version byte followed by JSON with field names. A spec omits the fields that have their
+//! default value. The proposer encodes each spec once, and apply copies those bytes into the object's row and its
+//! history, so nodes of different releases store identical bytes and compute the same state hash.
+//!
+//! Object rows are the exception to "JSON": they start with a fixed binary header, because all of them are in memory.
+
+use std::net::IpAddr;
+use std::ops::Deref;
+use std::sync::Arc;
+
+use argosy_cluster::CodecError;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use super::ephemeral::EphemeralKey;
+use super::history::Record;
+use super::{Account, Command, EphemeralState, Kind, Lock, Object, ObjectKey, Spec, Transaction};
+use crate::clock::UnixMillis;
+use crate::ids::Name;
+use crate::schema;
+
+/// The format version that this build writes.
+const VERSION: u8 = 1;
+
+/// Key prefix of the rows that hold the day of an account's last use. The account's name follows.
+const SEEN_PREFIX: &str = "seen/";
+/// Key prefix of lock rows. The token follows in hexadecimal.
+const LOCK_PREFIX: &str = "lock/";
+/// Key prefix of the rows of revoked web sessions. The session ID follows in hexadecimal.
+const SIGNED_OUT_PREFIX: &str = "signed-out/";
+
+fn error(what: &'static str, reason: impl ToString) -> CodecError {
+    let reason = reason.to_string();
+    CodecError { what, reason }
+}
+
+/// Encodes a value as the version byte followed by JSON.
+pub(super) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
+    let mut bytes = vec![VERSION];
+    // Writing plain data to a vector cannot fail, and truncated output would be rejected by the decoder.
+    let _ = serde_json::to_writer(&mut bytes, value);
+    bytes
+}
+
+/// Reverses [`encode`].
+pub(super) fn decode<'a, T: Deserialize<'a>>(what: &'static str, bytes: &'a [u8]) -> Result<T, CodecError> {
+    serde_json::from_slice(strip_version(what, bytes)?).map_err(|cause| error(what, cause))
+}
+
+fn strip_version<'a>(what: &'static str, bytes: &'a [u8]) -> Result<&'a [u8], CodecError> {
+    match bytes.split_first() {
+        Some((&VERSION, rest)) => Ok(rest),
+        Some((version, _)) => {
+            let reason = format!(
+                "format version {version} was written by a newer release; this build reads up to {VERSION}: upgrade \
+                 this node"
+            );
+            Err(error(what, reason))
+        }
+        None => Err(error(what, "the value is empty")),
+    }
+}
+
+/// Encodes a spec without the fields that have their default value.
+pub(super) fn encode_spec(spec: &Spec) -> Box<RawValue> {
+    let mut value = spec.to_value();
+    schema::omit_defaults(spec.kind().schema(), &mut value);
+    serde_json::value::to_raw_value(&value).unwrap_or_default()
+}
+
+fn decode_spec(kind: Kind, json: &[u8]) -> Result<Spec, CodecError> {
+    let mut deserializer = serde_json::Deserializer::from_slice(json);
+    let spec = kind.deserialize_spec(&mut deserializer);
+    spec.and_then(|spec| deserializer.end().map(|()| spec))
+        .map_err(|cause| error(kind.as_str(), cause))
+}
+
+/// Returns the feature level that the cluster must have reached before `transaction` is proposed, because a node stops
+/// at a command that it cannot decode.
+pub fn feature_level(transaction: &Transaction) -> u32 {
+    let of_spec = |spec: &Spec| schema::feature_level(spec.kind().schema(), spec.to_value());
+    let fields = transaction.puts.iter().map(|(_, spec)| of_spec(spec));
+    let put = transaction.puts.iter().map(|(_, spec)| spec.kind());
+    let expected = transaction.expected.iter().map(|(key, _)| key);
+    let named = transaction.deletes.iter().chain(expected).map(|key| key.kind);
+    let kinds = put.chain(named).map(|kind| kind.info().since);
+    fields.chain(kinds).max().unwrap_or_default()
+}
+
+/// A command together with the proposer's encoding of each spec that it puts.
+#[derive(Debug, Clone)]
+pub struct EncodedCommand {
+    command: Command,
+    /// One entry per put, in the same order.
+    specs: Vec<Box<RawValue>>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct StoredCommand<'a, C> {
+    command: C,
+    #[serde(borrow, default, skip_serializing_if = "Vec::is_empty")]
+    puts: Vec<StoredPut<'a>>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct StoredPut<'a> {
+    kind: Kind,
+    name: Name,
+    #[serde(borrow)]
+    spec: &'a RawValue,
+}
+
+impl Command {
+    /// Encodes the specs, so that the command can be proposed.
+    pub fn encode(self) -> EncodedCommand {
+        let specs = self
+            .transaction
+            .puts
+            .iter()
+            .map(|(_, spec)| encode_spec(spec))
+            .collect();
+        EncodedCommand { command: self, specs }
+    }
+}
+
+impl EncodedCommand {
+    /// Iterates over the puts, each with its encoded spec.
+    pub(super) fn puts(&self) -> impl Iterator<Item = (&Name, &Spec, &RawValue)> {
+        let puts = self.transaction.puts.iter().zip(&self.specs);
+        puts.map(|((name, spec), encoded)| (name, spec, &**encoded))
+    }
+
+    pub(super) fn to_bytes(&self) -> Vec<u8> {
+        let puts = self.puts().map(|(name, spec, encoded)| StoredPut {
+            kind: spec.kind(),
+            name: name.clone(),
+            spec: encoded,
+        });
+        encode(&StoredCommand {
+            command: &self.command,
+            puts: puts.collect(),
+        })
+    }
+
+    pub(super) fn from_bytes(bytes: &[u8]) -> Result<Self, CodecError> {
+        let StoredCommand::<Command> { mut command, puts } = decode("command", bytes)?;
+        let mut specs = Vec::with_capacity(puts.len());
+        for put in puts {
+            let spec = decode_spec(put.kind, put.spec.get().as_bytes())?;
+            command.transaction.puts.push((put.name, spec));
+            specs.push(put.spec.to_owned());
+        }
+        Ok(Self { command, specs })
+    }
+}
+
+impl Deref for EncodedCommand {
+    type Target = Command;
+
+    fn deref(&self) -> &Command {
+        &self.command
+    }
+}
+
+/// The start of an object row, in postcard. The JSON of the spec follows it.
+#[derive(Serialize, Deserialize)]
+struct RowHeader<'a> {
+    /// First, so that [`row_name`] can read it cheaply.
+    name: &'a str,
+    revision: u64,
+    changed_by: &'a str,
+    changed_at: UnixMillis,
+}
+
+/// Returns the row key of an object: `KIND/NAME`.
+pub fn row_key(key: &ObjectKey) -> Vec<u8> {
+    format!("{}/{}", key.kind, key.name).into_bytes()
+}
+
+/// Reverses [`row_key`].
+pub fn parse_row_key(bytes: &[u8]) -> Result<ObjectKey, CodecError> {
+    let text = String::from_utf8_lossy(bytes);
+    let key = text.split_once('/').and_then(|(kind, name)| {
+        let (kind, name) = (Kind::parse(kind)?, Name::parse(name).ok()?);
+        Some(ObjectKey { kind, name })
+    });
+    key.ok_or_else(|| error("object row key", format!("`{text}` is not known to this build")))
+}
+
+/// Builds the row of `object` from its already encoded spec.
+pub(super) fn encode_row<T>(object: &Object<T>, spec: &RawValue) -> Arc<[u8]> {
+    let header = RowHeader {
+        name: object.name.as_str(),
+        revision: object.revision,
+        changed_by: &object.changed_by,
+        changed_at: object.changed_at,
+    };
+    let mut row = postcard::to_extend(&header, vec![VERSION]).unwrap_or_default();
+    row.extend_from_slice(spec.get().as_bytes());
+    row.into()
+}
+
+fn split_row(row: &[u8]) -> Result<(RowHeader<'_>, &[u8]), CodecError> {
+    postcard::take_from_bytes(strip_version("object row", row)?).map_err(|cause| error("object row", cause))
+}
+
+/// Decodes the row of an object of this kind.
+pub fn decode_row(kind: Kind, row: &[u8]) -> Result<Object<Spec>, CodecError> {
+    let (header, spec) = split_row(row)?;
+    Ok(Object {
+        name: Name::parse(header.name).map_err(|cause| error("object row", cause))?,
+        spec: decode_spec(kind, spec)?,
+        revision: header.revision,
+        changed_by: header.changed_by.to_owned(),
+        changed_at: header.changed_at,
+    })
+}
+
+/// Decodes the row of an account.
+pub(super) fn decode_account(row: &[u8]) -> Result<Object<Account>, CodecError> {
+    decode_row(Kind::Account, row)?.try_with(|spec| match spec {
+        Spec::Account(account) => Ok(account),
+        other => Err(error("account", format!("found a {}", other.kind()))),
+    })
+}
+
+/// Returns the object's name without decoding the rest of the row.
+pub(super) fn row_name(row: &[u8]) -> Option<&[u8]> {
+    postcard::take_from_bytes(row.get(1..)?).ok().map(|(name, _)| name)
+}
+
+/// Returns the encoded lists of groups and roles in an account's row, without decoding the other fields.
+pub(super) fn memberships(row: &[u8]) -> Option<[Option<&str>; 2]> {
+    #[derive(Deserialize)]
+    struct Memberships<'a> {
+        #[serde(borrow)]
+        groups: Option<&'a RawValue>,
+        #[serde(borrow)]
+        roles: Option<&'a RawValue>,
+    }
+    let Memberships { groups, roles } = serde_json::from_slice(split_row(row).ok()?.1).ok()?;
+    Some([groups, roles].map(|list| list.map(RawValue::get)))
+}
+
+/// Returns the key of the row that holds the day on which `account` was last used.
+pub(super) fn seen_key(account: &Name) -> Vec<u8> {
+    format!("{SEEN_PREFIX}{account}").into_bytes()
+}
+
+/// Reverses [`seen_key`]. Returns `None` for the keys of other rows.
+pub(super) fn parse_seen_key(key: &[u8]) -> Option<Name> {
+    let name = key.strip_prefix(SEEN_PREFIX.as_bytes())?;
+    Name::parse(std::str::from_utf8(name).ok()?).ok()
+}
+
+/// Returns the row key of a lock or a revoked web session.
+pub(super) fn ephemeral_key(key: EphemeralKey) -> Vec<u8> {
+    match key {
+        EphemeralKey::Lock(token) => format!("{LOCK_PREFIX}{token:032x}"),
+        EphemeralKey::SignedOut(session) => format!("{SIGNED_OUT_PREFIX}{session:032x}"),
+    }
+    .into_bytes()
+}
+
+/// Reverses [`ephemeral_key`]. Returns `None` for the keys of other rows.
+pub(super) fn parse_ephemeral_key(key: &[u8]) -> Option<EphemeralKey> {
+    let key = std::str::from_utf8(key).ok()?;
+    let number = |digits: &str| u128::from_str_radix(digits, 16).ok();
+    match key.strip_prefix(LOCK_PREFIX) {
+        Some(token) => number(token).map(EphemeralKey::Lock),
+        None => number(key.strip_prefix(SIGNED_OUT_PREFIX)?).map(EphemeralKey::SignedOut),
+    }
+}
+
+/// Returns the row of a lock or a revoked web session, or `None` if it no longer exists.
+pub(super) fn encode_ephemeral(state: &EphemeralState, key: EphemeralKey) -> Option<Vec<u8>> {
+    match key {
+        EphemeralKey::Lock(token) => state.lock(token).map(|lock| encode(&**lock)),
+        EphemeralKey::SignedOut(session) => state.signed_out(session).map(encode),
+    }
+}
+
+/// Adds the row `key` to `state`.
+pub(super) fn restore_ephemeral(state: &mut EphemeralState, key: EphemeralKey, row: &[u8]) -> Result<(), CodecError> {
+    match key {
+        EphemeralKey::Lock(_) => state.insert(decode::<Lock>("lock", row)?.into()),
+        EphemeralKey::SignedOut(session) => state.sign_out(session, decode("revoked web session", row)?),
+    }
+    Ok(())
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct StoredRecord<'a> {
+    revision: u64,
+    actor: String,
+    from: Option<IpAddr>,
+    at: UnixMillis,
+    key: ObjectKey,
+    #[serde(borrow)]
+    before: Option<StoredVersion<'a>>,
+    #[serde(borrow)]
+    after: Option<StoredVersion<'a>>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct StoredVersion<'a> {
+    revision: u64,
+    changed_by: String,
+    changed_at: UnixMillis,
+    #[serde(borrow)]
+    spec: &'a RawValue,
+}
+
+impl<'a> StoredVersion<'a> {
+    fn of_row(row: &'a [u8]) -> Option<Self> {
+        let (header, spec) = split_row(row).ok()?;
+        Some(Self {
+            revision: header.revision,
+            changed_by: header.changed_by.to_owned(),
+            changed_at: header.changed_at,
+            spec: serde_json::from_slice(spec).ok()?,
+        })
+    }
+}
+
+/// Encodes a history row. The specs are copied from the object's rows `before` and `after` the change.
+pub(super) fn encode_record(record: &Record, before: Option<&[u8]>, after: Option<&[u8]>) -> Vec<u8> {
+    encode(&StoredRecord {
+        revision: record.revision,
+        actor: record.actor.clone(),
+        from: record.from,
+        at: record.at,
+        key: record.key.clone(),
+        before: before.and_then(StoredVersion::of_row),
+        after: after.and_then(StoredVersion::of_row),
+    })
+}
+
+/// Decodes a history row.
+pub fn decode_record(bytes: &[u8]) -> Result<Record, CodecError> {
+    let stored: StoredRecord<'_> = decode("history row", bytes)?;
+    let object = |version: StoredVersion<'_>| -> Result<_, CodecError> {
+        Ok(Object {
+            name: stored.key.name.clone(),
+            spec: decode_spec(stored.key.kind, version.spec.get().as_bytes())?,
+            revision: version.revision,
+            changed_by: version.changed_by,
+            changed_at: version.changed_at,
+        })
+    };
+    Ok(Record {
+        before: stored.before.map(object).transpose()?,
+        after: stored.after.map(object).transpose()?,
+        revision: stored.revision,
+        actor: stored.actor,
+        from: stored.from,
+        at: stored.at,
+        key: stored.key,
+    })
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;

@@ -1,0 +1,58 @@
+//! Field types that resources are built from.
+
+mod account_token;
+mod boxed_default;
+mod mount;
+mod network;
+mod operation;
+pub mod pattern;
+mod reference;
+mod restrictions;
+mod secret;
+
+pub use account_token::{AccountToken, OwnCredential, TokenRights, TokenScope};
+pub use boxed_default::{BoxedDefault, StaticDefault};
+pub use mount::{Grant, GrantScope, Mount};
+pub(super) use mount::{Home, validate_mounts};
+pub use network::{Network, NetworkError};
+pub use operation::{Operation, Operations};
+pub use pattern::Pattern;
+pub use reference::Ref;
+pub use restrictions::{Hours, Restrictions};
+pub use secret::{PasswordHash, Secret};
+
+/// Serializes bytes as base64. Use it with `#[serde(with = "base64_bytes")]`.
+pub(crate) mod base64_bytes {
+    use base64::Engine as _;
+    use base64::engine::general_purpose::STANDARD;
+    use serde::{Deserialize, Deserializer, Serializer, de};
+
+    pub fn serialize<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&STANDARD.encode(bytes))
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::Error> {
+        let text = String::deserialize(deserializer)?;
+        STANDARD.decode(text).map_err(de::Error::custom)
+    }
+}
+
+/// Stores an X.509 type as DER in base64. The bytes are not parsed when they are decoded.
+macro_rules! impl_der_serde {
+    ($type:ty) => {
+        impl serde::Serialize for $type {
+            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                base64_bytes::serialize(self.der(), serializer)
+            }
+        }
+
+        impl<'de> serde::Deserialize<'de> for $type {
+            fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                base64_bytes::deserialize(deserializer).map(|der| Self::kept(&der))
+            }
+        }
+    };
+}
+
+impl_der_serde!(crate::x509::Certificate);
+impl_der_serde!(crate::x509::RevocationList);

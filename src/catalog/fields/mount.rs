@@ -1,0 +1,201 @@
+//! Mounts and grants, which accounts, groups and roles share.
+
+use std::collections::BTreeSet;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+
+use super::pattern::{PatternError, Scope, Syntax};
+use super::{Operations, Pattern, Ref};
+use crate::catalog::limits::GRANTS_MAX;
+use crate::catalog::{FieldError, Storage};
+use crate::path::VirtualPath;
+
+/// A folder of a storage, made visible at a virtual path.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(try_from = "MountFields", into = "MountFields")]
+pub struct Mount {
+    /// Where the account sees the folder; `/` for the home folder.
+    pub path: VirtualPath,
+    /// The storage that holds the files.
+    pub storage: Ref<Storage>,
+    /// The folder within the storage.
+    pub folder: VirtualPath,
+    /// Permissions below `path`. With `None` only other grants apply, and a home folder allows all that they do not deny.
+    pub grants: Option<Vec<Grant>>,
+}
+
+/// Allows or denies operations on a set of virtual paths. Deny wins over allow, and the default is deny.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(try_from = "GrantFields", into = "GrantFields")]
+pub struct Grant {
+    /// The paths that it applies to. A mount's grant never applies outside that mount.
+    pub reach: GrantScope,
+    /// Allowed operations.
+    pub allow: Operations,
+    /// Denied operations.
+    pub deny: Operations,
+}
+
+/// The paths that a grant applies to.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum GrantScope {
+    /// A path and everything below it.
+    Below(VirtualPath),
+    /// Only the paths that match: `/in/**` does not include `/in` itself.
+    Matching(Pattern),
+}
+
+impl GrantScope {
+    /// Returns whether the scope includes `path`.
+    pub fn holds_at(&self, path: &VirtualPath) -> bool {
+        match self {
+            Self::Below(ancestor) => path.is_within(ancestor),
+            Self::Matching(pattern) => pattern.matches(path.as_bytes()),
+        }
+    }
+}
+
+/// Allows or denies operations. Deny wins over allow, and the default is deny.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+#[schemars(extend("x-exclusive" = ["path", "glob", "regex"]))]
+struct GrantFields {
+    /// Applies to this path and everything below it. The default is the mount's path, or `/`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    path: Option<VirtualPath>,
+    /// Applies to the paths that match this glob.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("format" = "glob"))]
+    glob: Option<String>,
+    /// Applies to the paths that match this regular expression in full.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("format" = "byte-regex"))]
+    regex: Option<String>,
+    /// Allowed operations.
+    allow: Operations,
+    /// Denied operations.
+    deny: Operations,
+}
+
+impl GrantFields {
+    fn into_grant(self, default_path: &VirtualPath) -> Result<Grant, PatternError> {
+        let reach = match (self.glob, self.regex) {
+            (Some(glob), _) => GrantScope::Matching(Pattern::kept(Syntax::Glob, Scope::Path, &glob)?),
+            (_, Some(regex)) => GrantScope::Matching(Pattern::kept(Syntax::Regex, Scope::Path, &regex)?),
+            _ => GrantScope::Below(self.path.unwrap_or_else(|| default_path.clone())),
+        };
+        let (allow, deny) = (self.allow, self.deny);
+        Ok(Grant { reach, allow, deny })
+    }
+}
+
+impl TryFrom<GrantFields> for Grant {
+    type Error = PatternError;
+
+    fn try_from(fields: GrantFields) -> Result<Self, PatternError> {
+        fields.into_grant(&VirtualPath::root())
+    }
+}
+
+impl From<Grant> for GrantFields {
+    fn from(Grant { reach, allow, deny }: Grant) -> Self {
+        let mut fields = Self {
+            allow,
+            deny,
+            ..Self::default()
+        };
+        match reach {
+            GrantScope::Below(path) => fields.path = Some(path),
+            GrantScope::Matching(pattern) => match pattern.syntax() {
+                Syntax::Glob => fields.glob = Some(pattern.source().to_owned()),
+                Syntax::Regex => fields.regex = Some(pattern.source().to_owned()),
+            },
+        }
+        fields
+    }
+}
+
+/// A folder of a storage.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct Home {
+    /// The storage that holds the files.
+    storage: Ref<Storage>,
+    /// The folder within the storage. It is created on first use.
+    #[serde(default)]
+    folder: VirtualPath,
+    /// Permissions within the folder.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = GRANTS_MAX))]
+    grants: Option<Vec<GrantFields>>,
+}
+
+/// A folder of a storage, made visible at a virtual path.
+#[derive(Serialize, Deserialize, JsonSchema)]
+struct MountFields {
+    /// Where the account sees the folder.
+    path: VirtualPath,
+    #[serde(flatten)]
+    folder: Home,
+}
+
+impl TryFrom<MountFields> for Mount {
+    type Error = PatternError;
+
+    fn try_from(MountFields { path, folder }: MountFields) -> Result<Self, PatternError> {
+        let convert = |grants: Vec<GrantFields>| grants.into_iter().map(|grant| grant.into_grant(&path)).collect();
+        let grants: Option<Result<Vec<Grant>, PatternError>> = folder.grants.map(convert);
+        Ok(Self {
+            grants: grants.transpose()?,
+            storage: folder.storage,
+            folder: folder.folder,
+            path,
+        })
+    }
+}
+
+impl From<Mount> for MountFields {
+    fn from(mount: Mount) -> Self {
+        let folder = Home {
+            storage: mount.storage,
+            folder: mount.folder,
+            grants: mount.grants.map(|grants| grants.into_iter().map(Into::into).collect()),
+        };
+        let path = mount.path;
+        Self { path, folder }
+    }
+}
+
+/// Serde functions for an account's home folder, which is a mount whose path is always `/`.
+impl Home {
+    pub(crate) fn serialize_mount<S: Serializer>(home: &Option<Mount>, serializer: S) -> Result<S::Ok, S::Error> {
+        let home = home.clone().map(|mount| MountFields::from(mount).folder);
+        home.serialize(serializer)
+    }
+
+    pub(crate) fn deserialize_mount<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Mount>, D::Error> {
+        let path = VirtualPath::root();
+        let home = Option::deserialize(deserializer)?.map(|folder| MountFields { path, folder }.try_into());
+        home.transpose().map_err(de::Error::custom)
+    }
+}
+
+/// Checks that each mount has a path of its own other than `/`, and that its grants stay within it.
+pub fn validate_mounts(mounts: &[Mount]) -> Result<(), FieldError> {
+    let mut paths = BTreeSet::new();
+    for (index, mount) in mounts.iter().enumerate() {
+        let invalid = |field: &str, reason: &str| Err(FieldError::new(format!("mounts[{index}].{field}"), reason));
+        if mount.path.is_root() {
+            return invalid("path", "is `/`, which is reserved for `home`");
+        }
+        if !paths.insert(&mount.path) {
+            return invalid("path", "is already used by another mount");
+        }
+        let outside = |grant: &Grant| matches!(&grant.reach, GrantScope::Below(path) if !path.is_within(&mount.path));
+        if let Some(grant) = mount.grants.iter().flatten().position(outside) {
+            let reason = format!("is outside its mount at {}", mount.path);
+            return invalid(&format!("grants[{grant}].path"), &reason);
+        }
+    }
+    Ok(())
+}

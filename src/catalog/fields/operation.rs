@@ -1,0 +1,144 @@
+//! File operations, which grants allow or deny.
+
+use std::borrow::Cow;
+
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+
+/// What can be done to a path.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Operation {
+    /// Read a file's bytes.
+    Read,
+    /// See a folder's entries.
+    List,
+    /// Make a new file.
+    Write,
+    /// Replace a file, or write into an existing one.
+    Overwrite,
+    /// Write at an existing file's end.
+    Append,
+    /// Move from or to a path.
+    Rename,
+    /// Remove a file or a link.
+    Delete,
+    /// Make a folder.
+    MakeFolder,
+    /// Remove a folder.
+    RemoveFolder,
+    /// Change mode and times; the size of a file for who may overwrite it too.
+    SetAttributes,
+    /// Make symbolic and hard links.
+    Links,
+}
+
+impl Operation {
+    /// All operations.
+    pub const ALL: [Self; 11] = [
+        Self::Read,
+        Self::List,
+        Self::Write,
+        Self::Overwrite,
+        Self::Append,
+        Self::Rename,
+        Self::Delete,
+        Self::MakeFolder,
+        Self::RemoveFolder,
+        Self::SetAttributes,
+        Self::Links,
+    ];
+
+    /// Returns the name used in the API, the CLI, events and messages.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Read => "read",
+            Self::List => "list",
+            Self::Write => "write",
+            Self::Overwrite => "overwrite",
+            Self::Append => "append",
+            Self::Rename => "rename",
+            Self::Delete => "delete",
+            Self::MakeFolder => "mkdir",
+            Self::RemoveFolder => "rmdir",
+            Self::SetAttributes => "set-attributes",
+            Self::Links => "links",
+        }
+    }
+
+    /// Returns the operation with this name.
+    pub fn parse(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|operation| operation.as_str() == name)
+    }
+}
+
+/// A set of operations.
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+pub struct Operations(u16);
+
+impl Operations {
+    /// None.
+    pub const NONE: Self = Self(0);
+    /// All.
+    pub const ALL: Self = Self((1 << Operation::ALL.len()) - 1);
+
+    /// The set with `operation` in it.
+    #[must_use]
+    pub fn with(self, operation: Operation) -> Self {
+        Self(self.0 | 1 << operation as u16)
+    }
+
+    /// Whether `operation` is in it.
+    pub fn contains(self, operation: Operation) -> bool {
+        self.0 & (1 << operation as u16) != 0
+    }
+
+    /// Those in it, in the order of [`Operation::ALL`].
+    pub fn iter(self) -> impl Iterator<Item = Operation> {
+        Operation::ALL
+            .into_iter()
+            .filter(move |operation| self.contains(*operation))
+    }
+}
+
+impl FromIterator<Operation> for Operations {
+    fn from_iter<I: IntoIterator<Item = Operation>>(operations: I) -> Self {
+        operations.into_iter().fold(Self::NONE, Self::with)
+    }
+}
+
+impl std::fmt::Debug for Operations {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_set().entries(self.iter().map(Operation::as_str)).finish()
+    }
+}
+
+/// A list of names. `all` is accepted as a shorthand, but never written.
+impl Serialize for Operations {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.iter().map(Operation::as_str))
+    }
+}
+
+impl<'de> Deserialize<'de> for Operations {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let names = Vec::<String>::deserialize(deserializer)?;
+        names
+            .iter()
+            .try_fold(Self::NONE, |set, name| match Operation::parse(name) {
+                Some(operation) => Ok(set.with(operation)),
+                None if name == "all" => Ok(Self::ALL),
+                None => Err(de::Error::custom(format_args!("unknown operation `{name}`"))),
+            })
+    }
+}
+
+impl JsonSchema for Operations {
+    fn schema_name() -> Cow<'static, str> {
+        "Operations".into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        let names: Vec<_> = Self::ALL.iter().map(Operation::as_str).chain(["all"]).collect();
+        json_schema!({ "type": "array", "maxItems": names.len(), "items": { "type": "string", "enum": names } })
+    }
+}

@@ -1,0 +1,187 @@
+//! Restrictions on file names, file sizes, login hours and transfer rates.
+
+use std::sync::LazyLock;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+use smart_default::SmartDefault;
+
+use super::pattern::{Scope, Syntax};
+use super::{Pattern, StaticDefault};
+use crate::catalog::FieldError;
+use crate::catalog::limits::{FILE_PATTERNS_MAX, HOURS_MAX};
+use crate::units::ByteSize;
+
+const MINUTES_PER_DAY: u16 = 24 * 60;
+
+/// Restrictions for an account or for all users of a service. If both set one, both apply.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Restrictions {
+    /// Maximum size of an uploaded file.
+    pub max_upload_size: Option<ByteSize>,
+    /// If not empty, only files whose name matches one of these globs may be transferred or created by a rename.
+    #[serde(serialize_with = "serialize_patterns", deserialize_with = "deserialize_patterns")]
+    #[schemars(with = "Vec<FilePattern>", length(max = FILE_PATTERNS_MAX))]
+    pub files_allowed: Vec<Pattern>,
+    /// Files whose name matches one of these globs are denied, even if they are also allowed.
+    #[serde(serialize_with = "serialize_patterns", deserialize_with = "deserialize_patterns")]
+    #[schemars(with = "Vec<FilePattern>", length(max = FILE_PATTERNS_MAX))]
+    pub files_denied: Vec<Pattern>,
+    /// If not empty, logins and sessions are allowed only during these hours.
+    #[schemars(length(max = HOURS_MAX))]
+    pub hours: Vec<Hours>,
+    /// Maximum upload rate of one session, per second.
+    #[schemars(extend("x-min" = "1KiB"))]
+    pub session_upload_rate: Option<ByteSize>,
+    /// Maximum download rate of one session, per second.
+    #[schemars(extend("x-min" = "1KiB"))]
+    pub session_download_rate: Option<ByteSize>,
+    /// Maximum upload rate of all sessions on one node, per second.
+    #[schemars(extend("x-min" = "1KiB"))]
+    pub upload_rate: Option<ByteSize>,
+    /// Maximum download rate of all sessions on one node, per second.
+    #[schemars(extend("x-min" = "1KiB"))]
+    pub download_rate: Option<ByteSize>,
+}
+
+impl StaticDefault for Restrictions {
+    fn static_default() -> &'static Self {
+        static NONE: LazyLock<Restrictions> = LazyLock::new(Restrictions::default);
+        &NONE
+    }
+}
+
+impl Restrictions {
+    /// Checks the rules that the schema cannot express. Error paths start with `restrictions`.
+    pub(crate) fn validate(&self) -> Result<(), FieldError> {
+        for (field, patterns) in [
+            ("files_allowed", &self.files_allowed),
+            ("files_denied", &self.files_denied),
+        ] {
+            for (index, pattern) in patterns.iter().enumerate() {
+                let path = format!("restrictions.{field}[{index}]");
+                if pattern.source().contains('/') {
+                    return Err(FieldError::new(path, "contains `/`; it matches file names, not paths"));
+                }
+                Pattern::parse(pattern.syntax(), Scope::FileName, pattern.source())
+                    .map_err(|error| FieldError::new(path, error))?;
+            }
+        }
+        for (index, hours) in self.hours.iter().enumerate() {
+            if hours.from_minute == hours.to_minute || hours.from_minute == MINUTES_PER_DAY || hours.to_minute == 0 {
+                let reason = "must be before 24:00, differ from `to`, and `to` must be after 00:00";
+                return Err(FieldError::new(format!("restrictions.hours[{index}].from"), reason));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A pattern for file names. ASCII case is ignored.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(untagged, deny_unknown_fields)]
+enum FilePattern {
+    Short(#[schemars(extend("format" = "glob"))] String),
+    Glob {
+        #[schemars(extend("format" = "glob"))]
+        glob: String,
+    },
+    Regex {
+        #[schemars(extend("format" = "byte-regex"))]
+        regex: String,
+    },
+}
+
+fn serialize_patterns<S: Serializer>(patterns: &[Pattern], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(patterns.iter().map(|pattern| {
+        let source = pattern.source().to_owned();
+        match pattern.syntax() {
+            Syntax::Glob => FilePattern::Short(source),
+            Syntax::Regex => FilePattern::Regex { regex: source },
+        }
+    }))
+}
+
+fn deserialize_patterns<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Pattern>, D::Error> {
+    let compile = |pattern| match pattern {
+        FilePattern::Short(glob) | FilePattern::Glob { glob } => Pattern::kept(Syntax::Glob, Scope::FileName, &glob),
+        FilePattern::Regex { regex } => Pattern::kept(Syntax::Regex, Scope::FileName, &regex),
+    };
+    let patterns = Vec::<FilePattern>::deserialize(deserializer)?.into_iter().map(compile);
+    patterns.collect::<Result<_, _>>().map_err(de::Error::custom)
+}
+
+/// A weekly time window.
+#[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Hours {
+    /// The days on which the window starts. In Rust, bit 0 is Monday and bit 6 is Sunday.
+    #[default(EVERY_DAY)]
+    #[serde(serialize_with = "serialize_days", deserialize_with = "deserialize_days")]
+    #[schemars(with = "Vec<Day>", length(max = 7))]
+    pub days: u8,
+    /// Start of the window, from 00:00 to 23:59. In Rust, minutes after midnight.
+    #[serde(
+        rename = "from",
+        serialize_with = "serialize_time",
+        deserialize_with = "deserialize_time"
+    )]
+    #[schemars(with = "String")]
+    pub from_minute: u16,
+    /// Exclusive end of the window, from 00:01 to 24:00. If it is before the start, the window ends on the next day.
+    #[default(MINUTES_PER_DAY)]
+    #[serde(
+        rename = "to",
+        serialize_with = "serialize_time",
+        deserialize_with = "deserialize_time"
+    )]
+    #[schemars(with = "String")]
+    pub to_minute: u16,
+    /// IANA time zone, such as `Europe/Berlin`.
+    #[default("UTC")]
+    #[schemars(extend("format" = "time-zone"))]
+    pub zone: String,
+}
+
+const EVERY_DAY: u8 = 0x7f;
+
+#[derive(Clone, Copy, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+enum Day {
+    Mon,
+    Tue,
+    Wed,
+    Thu,
+    Fri,
+    Sat,
+    Sun,
+}
+
+fn serialize_days<S: Serializer>(days: &u8, serializer: S) -> Result<S::Ok, S::Error> {
+    let week = [Day::Mon, Day::Tue, Day::Wed, Day::Thu, Day::Fri, Day::Sat, Day::Sun];
+    serializer.collect_seq(week.into_iter().filter(|day| days >> *day as u8 & 1 == 1))
+}
+
+fn deserialize_days<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u8, D::Error> {
+    let bits = Vec::<Day>::deserialize(deserializer)?
+        .into_iter()
+        .map(|day| 1 << day as u8);
+    Ok(bits.reduce(|days, day| days | day).unwrap_or(EVERY_DAY))
+}
+
+fn serialize_time<S: Serializer>(minutes: &u16, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(&format_args!("{:02}:{:02}", minutes / 60, minutes % 60))
+}
+
+fn deserialize_time<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u16, D::Error> {
+    let two_digits = |part: &str| {
+        let valid = part.len() == 2 && part.bytes().all(|byte| byte.is_ascii_digit());
+        part.parse::<u16>().ok().filter(|_| valid)
+    };
+    String::deserialize(deserializer)?
+        .split_once(':')
+        .and_then(|(hour, minute)| Some(two_digits(hour)? * 60 + two_digits(minute).filter(|minute| *minute < 60)?))
+        .filter(|minutes| *minutes <= MINUTES_PER_DAY)
+        .ok_or_else(|| de::Error::custom("expected a time from 00:00 to 24:00"))
+}

@@ -1,0 +1,262 @@
+//! The `account` resource.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Deserializer, Serialize, de};
+use smart_default::SmartDefault;
+
+use crate::catalog::fields::{Home, validate_mounts};
+use crate::catalog::limits::{
+    CONNECTIONS_MAX, GRANTS_MAX, KEYS_MAX, MEMBERSHIPS_MAX, MOUNTS_MAX, PRINCIPALS_MAX, SOURCES_MAX,
+};
+use crate::catalog::{
+    AccountToken, AdminRole, BoxedDefault, FieldError, Grant, Group, KindInfo, Mount, Network, OwnCredential,
+    PasswordHash, Ref, Resource, Restrictions, Role,
+};
+use crate::clock::UnixMillis;
+use crate::units::TimeSpan;
+use crate::x509::limits::NAME_BYTES_MAX;
+use crate::x509::{self, ClientCertificate};
+
+/// A partner or user who transfers files.
+#[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Account {
+    /// A disabled account cannot log in, and its sessions are closed.
+    #[default(true)]
+    #[schemars(extend("x-filter" = true))]
+    pub enabled: bool,
+    /// The account is treated as disabled after this time.
+    #[schemars(extend("x-flag-alias" = "expires"))]
+    pub expires_at: Option<UnixMillis>,
+    /// The credentials that a login needs.
+    pub required_auth: RequiredAuth,
+    /// `None` disables password logins.
+    #[schemars(skip)]
+    pub password: Option<PasswordHash>,
+    /// Age and history of the password.
+    #[serde(skip_serializing_if = "PasswordState::is_default")]
+    #[schemars(skip)]
+    pub password_state: PasswordState,
+    /// Authorized SSH public keys.
+    pub keys: Vec<AuthorizedKey>,
+    /// TLS client certificates that authenticate the account, if the service trusts their issuer.
+    #[schemars(length(max = KEYS_MAX))]
+    pub certificates: Vec<CertificateRule>,
+    /// Names in SSH certificates that authenticate the account. If empty, the account's own name does.
+    #[schemars(length(max = PRINCIPALS_MAX), inner(length(min = 1, max = 256)))]
+    pub principals: Vec<String>,
+    /// Groups that the account is a member of, in order of precedence.
+    #[schemars(length(max = MEMBERSHIPS_MAX), extend("uniqueItems" = true))]
+    pub groups: Vec<Ref<Group>>,
+    /// Roles whose grants the account has.
+    #[schemars(length(max = MEMBERSHIPS_MAX), extend("uniqueItems" = true))]
+    pub roles: Vec<Ref<Role>>,
+    /// The folder at `/`. Unless it has grants of its own, it allows everything that no other grant denies.
+    #[serde(
+        serialize_with = "Home::serialize_mount",
+        deserialize_with = "Home::deserialize_mount"
+    )]
+    #[schemars(with = "Option<Home>", extend("x-flag-prefix" = "home"))]
+    pub home: Option<Mount>,
+    /// Additional mounts. They deny everything that no grant allows.
+    #[schemars(length(max = MOUNTS_MAX))]
+    pub mounts: Vec<Mount>,
+    /// Grants that apply to every mount, including those of groups.
+    #[schemars(length(max = GRANTS_MAX))]
+    pub grants: Vec<Grant>,
+    /// If not empty, the account can log in only from these networks.
+    #[schemars(length(max = SOURCES_MAX))]
+    pub allowed_networks: Vec<Network>,
+    /// Maximum concurrent sessions on all nodes together. Without it, the account can use nine tenths of a service's.
+    #[schemars(range(min = 1, max = CONNECTIONS_MAX))]
+    pub max_sessions: Option<u32>,
+    /// Restrictions on file names, file sizes, login hours and transfer rates.
+    #[schemars(title = "Restrictions")]
+    pub restrictions: BoxedDefault<Restrictions>,
+    /// Tokens that the account has created for its programs.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(skip)]
+    pub tokens: Vec<AccountToken>,
+    /// Credentials that the account may not change itself.
+    #[schemars(length(max = 3))]
+    pub locked_credentials: Vec<OwnCredential>,
+}
+
+impl Resource for Account {
+    const INFO: KindInfo = KindInfo {
+        write_role: AdminRole::Operator,
+        columns: &[
+            ("NAME", "name"),
+            ("ENABLED", "spec.enabled"),
+            ("PASSWORD", "spec.password_set"),
+            ("KEYS", "spec.keys"),
+            ("GROUPS", "spec.groups"),
+            ("STORAGE", "spec.home.storage"),
+            ("FOLDER", "spec.home.folder"),
+            ("EXPIRES", "spec.expires_at"),
+            ("REVISION", "revision"),
+        ],
+        example: "\
+An account without a home folder or a mount sees no files.
+
+Examples:
+  argosy account create alice --home-storage files --home-folder /alice --password
+  argosy account create bob --home-storage files --home-folder /bob --key-file bob.pub \\
+      --allowed-network 192.0.2.0/24 --expires-at 90d --wait",
+        ..KindInfo::new("account", "accounts", "Manage the accounts that transfer files")
+    };
+
+    fn validate(&mut self) -> Result<(), FieldError> {
+        if let Some(index) = self.principals.iter().position(|principal| principal.contains(',')) {
+            let path = format!("principals[{index}]");
+            return Err(FieldError::new(path, "must not contain a comma"));
+        }
+        for (index, rule) in self.certificates.iter_mut().enumerate() {
+            let normalized = rule.normalize();
+            normalized.map_err(|error| error.within(format_args!("certificates[{index}]")))?;
+        }
+        self.locked_credentials.sort_unstable();
+        self.locked_credentials.dedup();
+        validate_mounts(&self.mounts)?;
+        self.restrictions.validate()
+    }
+
+    fn keep_credentials(&mut self, current: Option<&Self>) -> Vec<&'static str> {
+        let current = current.cloned().unwrap_or_else(|| Self {
+            enabled: false,
+            expires_at: self.expires_at,
+            ..Self::default()
+        });
+        self.enabled = current.enabled;
+        self.expires_at = current.expires_at;
+        self.password = current.password;
+        self.password_state = current.password_state;
+        self.keys = current.keys;
+        self.certificates = current.certificates;
+        self.principals = current.principals;
+        self.tokens = current.tokens;
+        vec![
+            "enabled",
+            "expires_at",
+            "password",
+            "keys",
+            "certificates",
+            "principals",
+            "tokens",
+        ]
+    }
+}
+
+/// The credentials that a login needs. An SSH or TLS certificate from a trusted CA counts as a key.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum RequiredAuth {
+    /// A password or a key.
+    #[default]
+    Any,
+    /// A password; keys are ignored.
+    Password,
+    /// A key; passwords are ignored.
+    Key,
+    /// Both, in either order.
+    #[serde(rename = "password+key")]
+    PasswordAndKey,
+}
+
+/// Age and history of a password.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct PasswordState {
+    /// The password must be changed at the next login.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub must_change: bool,
+    /// When the password was set. If that is unknown, it never expires.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub changed_at: Option<UnixMillis>,
+    /// Hashes of previous passwords, newest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub former: Vec<PasswordHash>,
+}
+
+impl PasswordState {
+    fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Returns whether the password must be changed at `now`.
+    pub fn is_over(&self, max_age: Option<TimeSpan>, now: UnixMillis) -> bool {
+        let age = self.changed_at.map(|changed_at| now.0.saturating_sub(changed_at.0));
+        self.must_change || age.zip(max_age).is_some_and(|(age, max)| age >= max.signed_millis())
+    }
+
+    /// Returns the state after `previous` is replaced at `now`, with at most `history_count` previous hashes.
+    #[must_use]
+    pub fn renewed(&self, previous: Option<&PasswordHash>, now: UnixMillis, history_count: u32) -> Self {
+        let former = previous.into_iter().chain(&self.former);
+        Self {
+            must_change: false,
+            changed_at: Some(now),
+            former: former.take(history_count as usize).cloned().collect(),
+        }
+    }
+}
+
+/// An authorized SSH public key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AuthorizedKey {
+    /// `algorithm base64`, as in `authorized_keys` but without options or a comment.
+    pub key: String,
+    /// Free-form comment.
+    #[serde(default)]
+    pub comment: String,
+    /// The key is rejected after this time.
+    pub expires_at: Option<UnixMillis>,
+}
+
+/// Selects the TLS client certificates that authenticate an account.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum CertificateRule {
+    /// Certificates with this subject: `CN=alice,O=Example,C=DE`.
+    Subject(#[schemars(length(max = NAME_BYTES_MAX))] String),
+    /// Certificates with this subject alternative name: `email:alice@example.org`.
+    #[serde(rename = "san")]
+    AlternativeName(#[schemars(length(max = NAME_BYTES_MAX))] String),
+    /// The certificate with this SHA-256 fingerprint.
+    Fingerprint(
+        #[serde(serialize_with = "hex::serialize", deserialize_with = "deserialize_fingerprint")]
+        #[schemars(with = "String")]
+        [u8; 32],
+    ),
+}
+
+fn deserialize_fingerprint<'de, D: Deserializer<'de>>(deserializer: D) -> Result<[u8; 32], D::Error> {
+    x509::parse_fingerprint(&String::deserialize(deserializer)?)
+        .ok_or_else(|| de::Error::custom("expected a SHA-256 in 64 hexadecimal digits"))
+}
+
+impl CertificateRule {
+    /// Returns whether the rule matches `certificate`.
+    pub fn takes(&self, certificate: &ClientCertificate) -> bool {
+        match self {
+            Self::Subject(subject) => *subject == certificate.subject,
+            Self::AlternativeName(name) => certificate.names.contains(name),
+            Self::Fingerprint(fingerprint) => *fingerprint == certificate.fingerprint,
+        }
+    }
+
+    /// Rewrites a name in the form in which names from certificates are printed.
+    fn normalize(&mut self) -> Result<(), FieldError> {
+        match self {
+            Self::Subject(subject) => {
+                *subject = x509::name::canonical(subject).map_err(|error| FieldError::new("subject", error))?;
+            }
+            Self::AlternativeName(name) => {
+                *name = x509::name::canonical_alternative(name).map_err(|error| FieldError::new("san", error))?;
+            }
+            Self::Fingerprint(_) => {}
+        }
+        Ok(())
+    }
+}

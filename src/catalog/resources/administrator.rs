@@ -1,0 +1,66 @@
+//! The `administrator` resource.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::catalog::resource::enabled;
+use crate::catalog::{KindInfo, PasswordHash, Resource};
+
+/// A person or program that may use the admin API.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Administrator {
+    /// The tokens of a disabled administrator are rejected.
+    #[serde(default = "enabled")]
+    #[schemars(extend("x-filter" = true))]
+    pub enabled: bool,
+    /// What the administrator may do.
+    #[schemars(extend("x-filter" = true))]
+    pub role: AdminRole,
+    /// For logging in to the console. Without it only tokens work.
+    #[schemars(skip)]
+    pub password: Option<PasswordHash>,
+}
+
+/// What an administrator may do. Each role includes the ones before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum AdminRole {
+    /// Reads everything except secrets.
+    Viewer,
+    /// Also changes accounts, groups and bans, and closes sessions.
+    Operator,
+    /// Changes everything, including services, keys, storages, administrators and nodes.
+    Owner,
+}
+
+impl AdminRole {
+    /// Returns the name used in the API, the CLI and messages.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Viewer => "viewer",
+            Self::Operator => "operator",
+            Self::Owner => "owner",
+        }
+    }
+}
+
+impl Resource for Administrator {
+    const INFO: KindInfo = KindInfo {
+        columns: &[
+            ("NAME", "name"),
+            ("ROLE", "spec.role"),
+            ("ENABLED", "spec.enabled"),
+            ("PASSWORD", "spec.password_set"),
+            ("REVISION", "revision"),
+        ],
+        example: "Example:\n  argosy administrator create anna --role operator",
+        ..KindInfo::new("administrator", "administrators", "Manage administrators")
+    };
+
+    fn keep_credentials(&mut self, current: Option<&Self>) -> Vec<&'static str> {
+        self.enabled = current.is_some_and(|current| current.enabled);
+        self.password = current.and_then(|current| current.password.clone());
+        vec!["enabled", "password"]
+    }
+}

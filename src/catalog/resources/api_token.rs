@@ -1,0 +1,39 @@
+//! The `api-token` resource.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::catalog::{Administrator, KindInfo, Ref, Resource};
+use crate::clock::UnixMillis;
+
+/// A bearer token for the admin API. Only its hash is stored.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ApiToken {
+    /// The administrator that the token authenticates.
+    pub administrator: Ref<Administrator>,
+    /// SHA-256 of the secret, which has 256 random bits.
+    #[serde(default, with = "hex")]
+    #[schemars(skip)]
+    pub secret_hash: [u8; 32],
+    /// The token is rejected after this time.
+    #[schemars(extend("x-flag-alias" = "expires"))]
+    pub expires_at: Option<UnixMillis>,
+}
+
+impl Resource for ApiToken {
+    const INFO: KindInfo = KindInfo {
+        is_credential: true,
+        columns: &[
+            ("NAME", "name"),
+            ("ADMINISTRATOR", "spec.administrator"),
+            ("EXPIRES", "spec.expires_at"),
+            ("REVISION", "revision"),
+        ],
+        example: "\
+Example that writes the secret to a file that only you can read:
+  umask 077
+  argosy api-token create anna-laptop --administrator anna --expires-at 90d > anna.token",
+        ..KindInfo::new("api-token", "api-tokens", "Manage tokens for the admin API")
+    };
+}

@@ -1,0 +1,154 @@
+//! The `authority` resource.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use smart_default::SmartDefault;
+
+use crate::catalog::limits::{AUTHORITY_KEYS_MAX, REVOKED_MAX, TEXT_BYTES_MAX};
+use crate::catalog::{FieldError, KindInfo, Resource};
+use crate::clock::UnixMillis;
+use crate::units::TimeSpan;
+use crate::x509::{Certificate, RevocationList};
+
+/// A trusted certificate authority (CA) for SSH user certificates or TLS client certificates.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Authority {
+    /// What the CA signs.
+    pub kind: AuthorityKind,
+    /// SSH: the CA's public keys as `algorithm base64`; several during a key rotation.
+    #[schemars(length(max = AUTHORITY_KEYS_MAX), extend("x-verbatim" = true))]
+    pub keys: Vec<String>,
+    /// SSH: serial numbers of revoked certificates.
+    #[schemars(length(max = REVOKED_MAX))]
+    pub revoked_serials: Vec<u64>,
+    /// SSH: key IDs of revoked certificates.
+    #[schemars(length(max = REVOKED_MAX), inner(length(min = 1, max = TEXT_BYTES_MAX)))]
+    pub revoked_ids: Vec<String>,
+    /// SSH: fingerprints (`SHA256:...`) of revoked keys.
+    #[schemars(length(max = REVOKED_MAX), inner(length(max = TEXT_BYTES_MAX)))]
+    pub revoked_keys: Vec<String>,
+    /// TLS: the CA's certificates; several during a key rotation.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(skip)]
+    pub certificates: Vec<Certificate>,
+    /// TLS: certificate revocation lists (CRLs), at most one per issuer.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(skip)]
+    pub crls: Vec<RevocationList>,
+    /// TLS: accept client certificates even when a CRL is past its next update time.
+    pub allow_stale_crl: bool,
+    /// TLS: where to fetch newer CRLs.
+    #[schemars(extend("x-flag-prefix" = "revocation"))]
+    pub revocation_source: Option<RevocationSource>,
+}
+
+/// Where to fetch CRLs.
+#[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+#[schemars(extend("required" = ["url"]))]
+pub struct RevocationSource {
+    /// An `http://` or `https://` URL. CRLs are signed, so plain HTTP is safe.
+    #[schemars(length(max = TEXT_BYTES_MAX), extend("format" = "http-url", "pattern" = "^https?://"))]
+    pub url: String,
+    /// Time between two fetches.
+    #[default(TimeSpan::hours(1))]
+    #[schemars(extend("x-min" = "1m", "x-max" = "7d"))]
+    pub interval: TimeSpan,
+}
+
+/// What a CA signs.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum AuthorityKind {
+    /// OpenSSH user certificates.
+    #[default]
+    SshUser,
+    /// TLS client certificates.
+    TlsClient,
+}
+
+impl AuthorityKind {
+    /// Returns the name used in the API and in messages.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::SshUser => "ssh-user",
+            Self::TlsClient => "tls-client",
+        }
+    }
+}
+
+impl Resource for Authority {
+    const INFO: KindInfo = KindInfo {
+        is_credential: true,
+        columns: &[
+            ("NAME", "name"),
+            ("KIND", "spec.kind"),
+            ("KEYS", "spec.keys"),
+            ("CERTIFICATES", "spec.certificate_facts"),
+            ("LISTS", "spec.revocation_facts"),
+            ("REVOKED SERIALS", "spec.revoked_serials"),
+            ("REVOKED IDS", "spec.revoked_ids"),
+            ("REVISION", "revision"),
+        ],
+        example: "\
+Examples:
+  argosy authority create staff --key-file user_ca.pub
+  argosy service set sftp --user-authority staff
+
+  argosy authority create partners --kind tls-client --certificate-file ca.pem --crl-file ca.crl
+  argosy service set ftps --client-certificates required --tls-authority partners",
+        ..KindInfo::new("authority", "authorities", "Manage trusted certificate authorities")
+    };
+
+    fn validate(&mut self) -> Result<(), FieldError> {
+        let foreign: &[(&str, bool)] = match self.kind {
+            AuthorityKind::SshUser => &[
+                ("allow_stale_crl", self.allow_stale_crl),
+                ("revocation_source", self.revocation_source.is_some()),
+            ],
+            AuthorityKind::TlsClient => &[
+                ("keys", !self.keys.is_empty()),
+                ("revoked_serials", !self.revoked_serials.is_empty()),
+                ("revoked_ids", !self.revoked_ids.is_empty()),
+                ("revoked_keys", !self.revoked_keys.is_empty()),
+            ],
+        };
+        if let Some((field, _)) = foreign.iter().find(|(_, is_set)| *is_set) {
+            let reason = format!("is not for the kind `{}`", self.kind.as_str());
+            return Err(FieldError::new(field, reason));
+        }
+        if let Some(index) = self.revoked_keys.iter().position(|key| !key.starts_with("SHA256:")) {
+            let reason = "must be a fingerprint such as `SHA256:...`";
+            return Err(FieldError::new(format!("revoked_keys[{index}]"), reason));
+        }
+        Ok(())
+    }
+}
+
+impl Authority {
+    /// Creates a CA for OpenSSH user certificates.
+    pub fn ssh_user(keys: Vec<String>) -> Self {
+        Self {
+            keys,
+            ..Self::default()
+        }
+    }
+
+    /// Creates a CA for TLS client certificates.
+    pub fn tls_client(certificates: Vec<Certificate>, crls: Vec<RevocationList>) -> Self {
+        Self {
+            kind: AuthorityKind::TlsClient,
+            certificates,
+            crls,
+            ..Self::default()
+        }
+    }
+
+    /// Returns the issuer (in DER) and next update time of each CRL, unless stale CRLs are allowed.
+    pub fn lists_due(&self) -> impl Iterator<Item = (&[u8], UnixMillis)> {
+        let strict = (!self.allow_stale_crl).then_some(&self.crls);
+        let facts = strict.into_iter().flatten().filter_map(RevocationList::facts);
+        facts.filter_map(|list| Some((list.issuer_der.as_slice(), list.next_update?)))
+    }
+}

@@ -1,0 +1,123 @@
+//! The `ban` resource.
+
+use ipnet::IpNet;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::catalog::limits::{AUTOMATIC_BANS_MAX, TEXT_BYTES_MAX};
+use crate::catalog::{AdminRole, FieldError, KindInfo, Network, ObjectMap, Resource};
+use crate::clock::UnixMillis;
+use crate::ids::Name;
+
+/// Blocks a network or an account.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(try_from = "BanFields", into = "BanFields")]
+pub struct Ban {
+    /// What is banned.
+    pub target: BanTarget,
+    /// Free-form reason.
+    pub reason: String,
+    /// When the ban expires; `None` if it lasts until it is deleted.
+    pub until: Option<UnixMillis>,
+    /// Whether the cluster created it because of failed logins.
+    pub automatic: bool,
+}
+
+/// What is banned.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum BanTarget {
+    /// Every address of a network.
+    Network(IpNet),
+    /// An account, which need not exist.
+    Account(Name),
+}
+
+/// Blocks a network or an account.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+#[schemars(extend("x-exclusive" = ["network", "account"], "x-exclusive-required" = true))]
+struct BanFields {
+    /// The network or address to ban.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    network: Option<Network>,
+    /// The account to ban.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-filter" = true))]
+    account: Option<Name>,
+    /// Free-form reason.
+    #[schemars(length(max = TEXT_BYTES_MAX))]
+    reason: String,
+    /// When the ban expires. Without it the ban lasts until it is deleted.
+    until: Option<UnixMillis>,
+    /// Whether the cluster created the ban because of failed logins.
+    #[schemars(extend("readOnly" = true, "x-filter" = true))]
+    automatic: bool,
+}
+
+impl TryFrom<BanFields> for Ban {
+    type Error = FieldError;
+
+    fn try_from(fields: BanFields) -> Result<Self, FieldError> {
+        let network = fields.network.map(|network| BanTarget::Network(network.0));
+        let target = network.xor(fields.account.map(BanTarget::Account));
+        Ok(Self {
+            target: target.ok_or_else(|| FieldError::new("network", "or `account` is required"))?,
+            reason: fields.reason,
+            until: fields.until,
+            automatic: fields.automatic,
+        })
+    }
+}
+
+impl From<Ban> for BanFields {
+    fn from(ban: Ban) -> Self {
+        let (network, account) = match ban.target {
+            BanTarget::Network(network) => (Some(Network(network)), None),
+            BanTarget::Account(account) => (None, Some(account)),
+        };
+        Self {
+            network,
+            account,
+            reason: ban.reason,
+            until: ban.until,
+            automatic: ban.automatic,
+        }
+    }
+}
+
+impl Resource for Ban {
+    const INFO: KindInfo = KindInfo {
+        write_role: AdminRole::Operator,
+        is_credential: true,
+        columns: &[
+            ("NAME", "name"),
+            ("NETWORK", "spec.network"),
+            ("ACCOUNT", "spec.account"),
+            ("UNTIL", "spec.until"),
+            ("AUTOMATIC", "spec.automatic"),
+            ("REASON", "spec.reason"),
+        ],
+        example: "\
+Examples:
+  argosy ban create scanner --network 192.0.2.7 --until 1d --reason 'port scans'
+  argosy ban create left-the-firm --account bob",
+        ..KindInfo::new("ban", "bans", "Manage banned addresses and accounts")
+    };
+}
+
+impl Ban {
+    /// Returns the automatic bans to evict because there are too many: those that expire first, except the ones that
+    /// `revision` created.
+    pub(crate) fn excess(bans: &ObjectMap<Self>, revision: u64) -> Vec<Name> {
+        if bans.len() <= AUTOMATIC_BANS_MAX {
+            return Vec::new();
+        }
+        let end = |ban: &Self| ban.until.map_or(i64::MAX, |until| until.0);
+        let automatic = bans.values().filter(|ban| ban.spec.automatic);
+        let mut automatic: Vec<_> = automatic.map(|ban| (end(&ban.spec), ban.revision, &ban.name)).collect();
+        let excess = automatic.len().saturating_sub(AUTOMATIC_BANS_MAX);
+        automatic.sort_unstable();
+        let older = automatic.into_iter().filter(|(_, created, _)| *created < revision);
+        older.take(excess).map(|(.., name)| name.clone()).collect()
+    }
+}

@@ -1,0 +1,91 @@
+//! The `certificate` resource.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::catalog::fields::base64_bytes;
+use crate::catalog::{KindInfo, Resource, Secret};
+use crate::clock::UnixMillis;
+use crate::x509::{self, Facts};
+
+/// A TLS certificate with its key, a signing request, or both during a renewal.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Certificate {
+    /// The chain that services present. `None` until the first request has been signed.
+    #[schemars(skip)]
+    pub issued: Option<Issued>,
+    /// The pending signing request.
+    #[schemars(skip)]
+    pub requested: Option<Requested>,
+    /// When the key was generated or imported.
+    #[schemars(extend("readOnly" = true))]
+    pub created_at: UnixMillis,
+}
+
+/// A certificate chain with its key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Issued {
+    /// The leaf certificate first, each signed by the next. Never empty.
+    pub chain: Vec<x509::Certificate>,
+    /// The key of the leaf certificate.
+    pub key: CertificateKey,
+}
+
+/// A certificate signing request with its key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Requested {
+    /// The request (PKCS#10) in DER.
+    #[serde(with = "base64_bytes")]
+    pub request: Vec<u8>,
+    /// The key that the request is for.
+    pub key: CertificateKey,
+}
+
+/// A key pair.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct CertificateKey {
+    /// SubjectPublicKeyInfo in DER.
+    #[serde(with = "base64_bytes")]
+    pub public: Vec<u8>,
+    /// The private key in PEM format.
+    pub private: Secret,
+}
+
+impl Resource for Certificate {
+    const INFO: KindInfo = KindInfo {
+        is_credential: true,
+        columns: &[
+            ("NAME", "name"),
+            ("NAMES", "spec.names"),
+            ("ALGORITHM", "spec.algorithm"),
+            ("ISSUER", "spec.issuer"),
+            ("NOT AFTER", "spec.not_after"),
+            ("DAYS LEFT", "days_left"),
+            ("REVISION", "revision"),
+        ],
+        example: "\
+The key is generated and encrypted in the cluster, and is never shown. For a certificate that a CA signs, use `import`,
+or `request` and then `chain`.
+
+Example:
+  argosy certificate create main --self-signed --name ftp.example.org --name 192.0.2.7 --days 90",
+        ..KindInfo::new("certificate", "certificates", "Manage TLS server certificates")
+    };
+}
+
+impl Certificate {
+    /// Returns the contents of the leaf certificate, if one has been issued.
+    pub fn facts(&self) -> Option<&Facts> {
+        self.issued.as_ref()?.chain.first()?.facts()
+    }
+
+    /// Returns the earliest expiry time in the chain.
+    pub fn not_after(&self) -> Option<UnixMillis> {
+        let chain = &self.issued.as_ref()?.chain;
+        chain.iter().filter_map(|one| Some(one.facts()?.not_after)).min()
+    }
+}

@@ -1,0 +1,56 @@
+//! The `group` resource.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::catalog::fields::validate_mounts;
+use crate::catalog::limits::{GRANTS_MAX, MEMBERSHIPS_MAX, MOUNTS_MAX, TEXT_BYTES_MAX};
+use crate::catalog::{AdminRole, FieldError, Grant, KindInfo, Mount, Ref, Resource, Role};
+
+/// Mounts, grants and roles that the group's members inherit. Membership is stored in the member.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Group {
+    /// Free-form description.
+    #[schemars(length(max = TEXT_BYTES_MAX), extend("x-multiline" = true))]
+    pub description: String,
+    /// Groups that this group is a member of.
+    #[schemars(length(max = MEMBERSHIPS_MAX), extend("uniqueItems" = true))]
+    pub groups: Vec<Ref<Group>>,
+    /// Roles that the members have.
+    #[schemars(length(max = MEMBERSHIPS_MAX), extend("uniqueItems" = true))]
+    pub roles: Vec<Ref<Role>>,
+    /// Mounts that the members see, unless they have their own at the same path.
+    #[schemars(length(max = MOUNTS_MAX))]
+    pub mounts: Vec<Mount>,
+    /// Grants that apply to every mount of a member.
+    #[schemars(length(max = GRANTS_MAX))]
+    pub grants: Vec<Grant>,
+}
+
+impl Resource for Group {
+    const INFO: KindInfo = KindInfo {
+        write_role: AdminRole::Operator,
+        columns: &[
+            ("NAME", "name"),
+            ("MOUNTS", "spec.mounts"),
+            ("GRANTS", "spec.grants"),
+            ("ROLES", "spec.roles"),
+            ("MEMBER OF", "spec.groups"),
+            ("DESCRIPTION", "spec.description"),
+            ("REVISION", "revision"),
+        ],
+        example: "\
+A folder that one group reads and another writes:
+  argosy group create readers
+  argosy group mount add readers --path /shared --storage files --folder /shared --allow read,list
+  argosy group create writers
+  argosy group mount add writers --path /shared --storage files --folder /shared --allow all
+  argosy group member add readers alice bob",
+        ..KindInfo::new("group", "groups", "Manage groups of accounts")
+    };
+
+    fn validate(&mut self) -> Result<(), FieldError> {
+        validate_mounts(&self.mounts)
+    }
+}

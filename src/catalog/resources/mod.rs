@@ -1,0 +1,25 @@
+//! The registry of resource kinds. `CONTRIBUTING.md` explains how to add one.
+
+use std::sync::LazyLock;
+
+use serde_json::Value;
+
+use super::resource::registry;
+use super::view::{Changed, ObjectStore};
+use super::{Accounts, Deleted, EphemeralState, FieldError, KindInfo, Registered, Resource};
+use crate::ids::Name;
+
+registry! {
+    settings::Settings in settings,
+    storage::Storage in storages,
+    host_key::HostKey in host_keys,
+    certificate::Certificate in certificates,
+    authority::Authority in authorities,
+    role::Role in roles,
+    group::Group in groups,
+    administrator::Administrator in administrators,
+    api_token::ApiToken in api_tokens,
+    account::Account in accounts as Accounts,
+    service::Service in services,
+    ban::Ban in bans,
+}

@@ -1,0 +1,40 @@
+//! The `role` resource.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::catalog::limits::{GRANTS_MAX, MEMBERSHIPS_MAX, TEXT_BYTES_MAX};
+use crate::catalog::{Grant, KindInfo, Ref, Resource};
+
+/// A named set of grants that can be given to accounts and groups. It is unrelated to an administrator's role.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Role {
+    /// Free-form description.
+    #[schemars(length(max = TEXT_BYTES_MAX), extend("x-multiline" = true))]
+    pub description: String,
+    /// Roles that this role includes.
+    #[schemars(length(max = MEMBERSHIPS_MAX), extend("uniqueItems" = true))]
+    pub roles: Vec<Ref<Role>>,
+    /// Grants that apply to every mount of an account with this role.
+    #[schemars(length(max = GRANTS_MAX))]
+    pub grants: Vec<Grant>,
+}
+
+impl Resource for Role {
+    const INFO: KindInfo = KindInfo {
+        columns: &[
+            ("NAME", "name"),
+            ("GRANTS", "spec.grants"),
+            ("ROLES", "spec.roles"),
+            ("DESCRIPTION", "spec.description"),
+            ("REVISION", "revision"),
+        ],
+        example: "\
+Example:
+  argosy role create reader --description 'read-only access'
+  argosy role grant add reader --path / --allow read,list
+  argosy account set alice --role reader",
+        ..KindInfo::new("role", "roles", "Manage roles: named sets of grants")
+    };
+}

@@ -1,0 +1,568 @@
+//! The `service` resource.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use smart_default::SmartDefault;
+
+use crate::catalog::limits::{
+    ALGORITHMS_MAX, CONNECTIONS_MAX, MEMBERSHIPS_MAX, OVERRIDES_MAX, SERVICE_LIST_MAX, SOURCES_MAX, TEXT_BYTES_MAX,
+};
+use crate::catalog::{
+    Authority, Certificate, FieldError, Group, HostKey, KindInfo, Network, Ref, Resource, Restrictions,
+};
+use crate::ids::Name;
+use crate::units::{ByteSize, TimeSpan};
+
+/// A protocol that every node serves on a port.
+#[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+#[schemars(extend("required" = ["port"]))]
+pub struct Service {
+    /// Disabling a service closes its port and its sessions.
+    #[default(true)]
+    #[schemars(extend("x-filter" = true))]
+    pub enabled: bool,
+    /// The protocol.
+    pub kind: ServiceKind,
+    /// The TCP port.
+    #[schemars(range(min = 1))]
+    pub port: u16,
+    /// The address to listen on. The default is each node's own service address.
+    pub address: Option<IpAddr>,
+    /// SSH host keys to present. Of several keys with the same algorithm, only the first is used.
+    #[schemars(length(max = 16))]
+    pub host_keys: Vec<Ref<HostKey>>,
+    /// Text to show before login.
+    #[schemars(length(max = TEXT_BYTES_MAX), extend("x-multiline" = true))]
+    pub banner: String,
+    /// Maximum concurrent sessions per node.
+    #[default(2_000)]
+    #[schemars(range(min = 1, max = CONNECTIONS_MAX))]
+    pub max_sessions: u32,
+    /// Maximum unauthenticated connections per node.
+    #[default(200)]
+    #[schemars(range(min = 1, max = CONNECTIONS_MAX))]
+    pub max_unauthenticated: u32,
+    /// Maximum unauthenticated connections per node from one address.
+    #[default(20)]
+    #[schemars(range(min = 1, max = CONNECTIONS_MAX))]
+    pub max_unauthenticated_per_address: u32,
+    /// Maximum connections per node, authenticated or not.
+    #[default(20_000)]
+    #[schemars(range(min = 1, max = CONNECTIONS_MAX))]
+    pub max_connections: u32,
+    /// Maximum connections per node from one address.
+    #[default(1_000)]
+    #[schemars(range(min = 1, max = CONNECTIONS_MAX))]
+    pub max_connections_per_address: u32,
+    /// Time allowed for logging in.
+    #[default(TimeSpan::mins(1))]
+    #[schemars(extend("x-min" = "1s", "x-max" = "1h"))]
+    pub login_grace: TimeSpan,
+    /// Failed login attempts before the connection is closed.
+    #[default(6)]
+    #[schemars(range(min = 1, max = 100))]
+    pub max_login_attempts: u32,
+    /// Close a session after this time without traffic; 0 never does.
+    #[default(TimeSpan::mins(15))]
+    #[schemars(extend("x-min" = "1s", "x-max" = "7d", "x-allow-zero" = true))]
+    pub idle: TimeSpan,
+    /// Time between keepalives; 0 disables them. Three unanswered keepalives close the connection.
+    #[default(TimeSpan::mins(1))]
+    #[schemars(extend("x-min" = "1s", "x-max" = "7d", "x-allow-zero" = true))]
+    pub keepalive: TimeSpan,
+    /// Time that running sessions get to finish when the service is disabled or the node stops.
+    #[default(TimeSpan::secs(30))]
+    #[schemars(extend("x-max" = "7d"))]
+    pub drain: TimeSpan,
+    /// If not empty, only these networks may connect.
+    #[schemars(length(max = SOURCES_MAX))]
+    pub allowed_networks: Vec<Network>,
+    /// Networks of load balancers. Their connections must start with a PROXY header, and others must not.
+    #[schemars(length(max = SOURCES_MAX))]
+    pub proxy_networks: Vec<Network>,
+    /// Accounts that may use the service. If no account and no group is listed, all accounts may.
+    // Plain names, so that an account can be deleted while it is listed here.
+    #[schemars(length(max = SERVICE_LIST_MAX), extend("uniqueItems" = true))]
+    pub accounts: Vec<Name>,
+    /// Groups whose members may use the service.
+    #[schemars(length(max = SERVICE_LIST_MAX), extend("uniqueItems" = true))]
+    pub groups: Vec<Ref<Group>>,
+    /// Restrictions for all users of the service, in addition to each account's own.
+    #[schemars(title = "Restrictions")]
+    pub restrictions: Restrictions,
+    /// CAs whose SSH user certificates are accepted.
+    #[schemars(length(max = MEMBERSHIPS_MAX), extend("uniqueItems" = true))]
+    pub user_authorities: Vec<Ref<Authority>>,
+    /// SSH algorithms and rekeying.
+    #[schemars(title = "SSH")]
+    pub ssh: SshSettings,
+    /// TLS certificates, versions and algorithms.
+    #[schemars(title = "TLS")]
+    pub tls: TlsSettings,
+    /// FTP data connections and TLS requirements.
+    #[schemars(title = "FTP")]
+    pub ftp: FtpSettings,
+    /// HTTP features and timeouts.
+    #[schemars(title = "HTTP")]
+    pub http: HttpSettings,
+    /// Overrides for individual nodes, by node name.
+    #[schemars(extend("maxProperties" = OVERRIDES_MAX))]
+    pub nodes: BTreeMap<String, ServiceOverride>,
+}
+
+impl Resource for Service {
+    const INFO: KindInfo = KindInfo {
+        columns: &[
+            ("NAME", "name"),
+            ("KIND", "spec.kind"),
+            ("ENABLED", "spec.enabled"),
+            ("ADDRESS", "spec.address"),
+            ("PORT", "spec.port"),
+            ("HOST KEYS", "spec.host_keys"),
+            ("REVISION", "revision"),
+        ],
+        example: "\
+Examples:
+  argosy service create sftp --port 22 --host-key main --wait
+  argosy service create ftps --kind ftps --port 21 --certificate main --passive-ports 50000-50100",
+        ..KindInfo::new("service", "services", "Manage the SFTP, FTP and HTTP services")
+    };
+
+    fn dependent_defaults(spec: &Value) -> Value {
+        match spec["kind"].as_str() {
+            Some("ftp") => json!({ "ftp": { "require_tls_control": false, "require_tls_data": false } }),
+            _ => Value::Null,
+        }
+    }
+
+    fn validate(&mut self) -> Result<(), FieldError> {
+        self.restrictions.validate()?;
+        self.http.portal_name = self.http.portal_name.trim().to_owned();
+        if let Some(error) = self.nodes.keys().find_map(|node| Name::parse(node).err()) {
+            return Err(FieldError::new("nodes", format!("has an invalid node name: {error}")));
+        }
+        let (field, reason) = if self.http.redirect_port.is_some() && self.kind != ServiceKind::Http {
+            ("http.redirect_port", "is only for services of the kind `http`")
+        } else if self.tls.client_certificates != ClientCertificates::Off && self.tls.authorities.is_empty() {
+            let reason = "is empty, but clients are asked for certificates; name an authority that signs them";
+            ("tls.authorities", reason)
+        } else if self.kind.is_ssh() && self.host_keys.is_empty() {
+            let reason = "is empty, but SSH needs a host key; create one with `argosy host-key create NAME`";
+            ("host_keys", reason)
+        } else if self.kind.is_tls() && self.tls.certificates.is_empty() {
+            let reason = "is empty, but TLS needs a certificate; create one with `argosy certificate create NAME`";
+            ("tls.certificates", reason)
+        } else {
+            return Ok(());
+        };
+        Err(FieldError::new(field, reason))
+    }
+
+    fn keep_credentials(&mut self, current: Option<&Self>) -> Vec<&'static str> {
+        let earlier = self.clone();
+        if let Some(current) = current.filter(|current| current.kind == self.kind) {
+            self.user_authorities.clone_from(&current.user_authorities);
+            self.tls.authorities.clone_from(&current.tls.authorities);
+            self.tls.client_certificates = current.tls.client_certificates;
+        }
+        let trust_differs = *self != earlier;
+        self.enabled = current.is_some_and(|current| current.enabled);
+        for (node, overrides) in &mut self.nodes {
+            overrides.enabled = current.and_then(|current| current.nodes.get(node)?.enabled);
+        }
+        match trust_differs {
+            true => vec!["enabled", "authorities", "client_certificates"],
+            false => vec!["enabled"],
+        }
+    }
+}
+
+impl Service {
+    /// Creates an SFTP service with default settings.
+    pub fn sftp(port: u16, host_keys: Vec<Name>) -> Self {
+        Self {
+            port,
+            host_keys: host_keys.into_iter().map(Ref::from).collect(),
+            ..Self::default()
+        }
+    }
+
+    /// Creates an FTP or FTPS service with default settings. Plain FTP does not require TLS.
+    pub fn ftp(kind: ServiceKind, port: u16) -> Self {
+        let mut service = Self::http(kind, port);
+        service.ftp.require_tls_control = kind != ServiceKind::Ftp;
+        service.ftp.require_tls_data = kind != ServiceKind::Ftp;
+        service
+    }
+
+    /// Creates an HTTP or HTTPS service with default settings.
+    pub fn http(kind: ServiceKind, port: u16) -> Self {
+        Self {
+            kind,
+            port,
+            ..Self::default()
+        }
+    }
+
+    /// Returns the address that `node` announces to `client` for passive data connections.
+    pub fn passive_address_for(&self, node: &str, client: IpAddr) -> &PassiveAddress {
+        let by_network = self.ftp.passive_networks.iter().find(|of| of.clients.contains(&client));
+        by_network
+            .map(|network| &network.address)
+            .or_else(|| self.nodes.get(node)?.passive_address.as_ref())
+            .unwrap_or(&self.ftp.passive_address)
+    }
+
+    /// Returns whether the service is enabled on `node`.
+    pub fn is_enabled_on(&self, node: &str) -> bool {
+        let overridden = self.nodes.get(node).and_then(|overrides| overrides.enabled);
+        overridden.unwrap_or(self.enabled)
+    }
+
+    /// Returns the load balancers whose PROXY header `node` accepts.
+    pub fn proxy_networks_on(&self, node: &str) -> &[Network] {
+        self.nodes
+            .get(node)
+            .and_then(|overrides| overrides.proxy_networks.as_deref())
+            .unwrap_or(&self.proxy_networks)
+    }
+
+    /// Returns the listen address on `node`, or `None` if the service is disabled there.
+    pub fn endpoint(&self, node: &str, service_address: IpAddr) -> Option<SocketAddr> {
+        let overrides = self.nodes.get(node);
+        let port = overrides.and_then(|overrides| overrides.port).unwrap_or(self.port);
+        let address = overrides.and_then(|overrides| overrides.address).or(self.address);
+        let endpoint = SocketAddr::new(address.unwrap_or(service_address), port);
+        self.is_enabled_on(node).then_some(endpoint)
+    }
+}
+
+/// A protocol.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum ServiceKind {
+    /// SSH with SFTP and SCP.
+    #[default]
+    Sftp,
+    /// Plain FTP; AUTH TLS is offered if the service has a certificate.
+    Ftp,
+    /// FTP with explicit TLS (AUTH TLS).
+    Ftps,
+    /// FTP with implicit TLS.
+    FtpsImplicit,
+    /// Plain HTTP.
+    Http,
+    /// HTTP over TLS.
+    Https,
+}
+
+impl ServiceKind {
+    /// Returns whether the protocol needs a certificate.
+    pub fn is_tls(self) -> bool {
+        matches!(self, Self::Ftps | Self::FtpsImplicit | Self::Https)
+    }
+
+    /// Returns whether the protocol is SSH.
+    pub fn is_ssh(self) -> bool {
+        matches!(self, Self::Sftp)
+    }
+}
+
+/// Settings that differ on one node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct ServiceOverride {
+    /// The address to listen on.
+    pub address: Option<IpAddr>,
+    /// The port to listen on.
+    #[schemars(range(min = 1))]
+    pub port: Option<u16>,
+    /// Whether the service is enabled on the node.
+    pub enabled: Option<bool>,
+    /// Networks of the node's load balancers.
+    #[schemars(length(max = SOURCES_MAX))]
+    pub proxy_networks: Option<Vec<Network>>,
+    /// The address to announce for passive FTP data connections.
+    pub passive_address: Option<PassiveAddress>,
+}
+
+/// SSH algorithms and rekeying. An empty list means the algorithms of the policy.
+#[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct SshSettings {
+    /// The set of algorithms to use for each list that is empty.
+    #[schemars(extend("x-flag" = "ssh-policy"))]
+    pub policy: SshPolicy,
+    /// Key exchange methods, in order of preference.
+    #[schemars(length(max = ALGORITHMS_MAX), extend("x-comma" = true))]
+    pub key_exchanges: Vec<String>,
+    /// Ciphers, in order of preference.
+    #[schemars(length(max = ALGORITHMS_MAX), extend("x-comma" = true))]
+    pub ciphers: Vec<String>,
+    /// Message authentication codes, for ciphers that need one.
+    #[schemars(length(max = ALGORITHMS_MAX), extend("x-comma" = true))]
+    pub macs: Vec<String>,
+    /// Signature algorithms for host keys.
+    #[schemars(length(max = ALGORITHMS_MAX), extend("x-comma" = true))]
+    pub host_key_algorithms: Vec<String>,
+    /// Signature algorithms for user keys.
+    #[schemars(length(max = ALGORITHMS_MAX), extend("x-comma" = true))]
+    pub signature_algorithms: Vec<String>,
+    /// Accept DSA user keys, for partners that support nothing else.
+    pub legacy_dsa: bool,
+    /// Rekey after this much data (RFC 4253, section 9).
+    #[default(ByteSize(1 << 30))]
+    #[schemars(extend("x-min" = "1MiB", "x-max" = "1GiB"))]
+    pub rekey_size: ByteSize,
+    /// Rekey after this time.
+    #[default(TimeSpan::hours(1))]
+    #[schemars(extend("x-min" = "10s", "x-max" = "1d"))]
+    pub rekey_interval: TimeSpan,
+}
+
+/// A named set of SSH algorithms.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum SshPolicy {
+    /// Post-quantum key exchange only, for clients from 2024 or later.
+    Modern,
+    /// Modern, plus curve25519 for older clients.
+    #[default]
+    Standard,
+    /// Standard, plus NIST curves, finite-field groups and CTR ciphers.
+    Compatible,
+    /// Algorithms that FIPS 140-3 approves. The implementation is not a validated module.
+    FipsNames,
+}
+
+/// TLS certificates, versions and algorithms. An empty list of algorithms means the defaults.
+#[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct TlsSettings {
+    /// Certificates to present. One is selected by server name (SNI), and the first is the fallback.
+    #[schemars(length(max = MEMBERSHIPS_MAX), extend("uniqueItems" = true))]
+    pub certificates: Vec<Ref<Certificate>>,
+    /// The oldest accepted TLS version.
+    #[default(TlsVersion::V12)]
+    #[schemars(extend("x-flag" = "tls-min-version", "x-flag-alias" = "tls-min"))]
+    pub min_version: TlsVersion,
+    /// The newest accepted TLS version.
+    #[default(TlsVersion::V13)]
+    #[schemars(extend("x-flag" = "tls-max-version", "x-flag-alias" = "tls-max"))]
+    pub max_version: TlsVersion,
+    /// Cipher suites by IANA name, in order of preference.
+    #[schemars(length(max = ALGORITHMS_MAX), extend("x-comma" = true))]
+    pub cipher_suites: Vec<String>,
+    /// Key exchange groups by IANA name.
+    #[schemars(length(max = ALGORITHMS_MAX), extend("x-comma" = true, "x-flag" = "tls-group"))]
+    pub groups: Vec<String>,
+    /// Whether clients are asked for certificates.
+    pub client_certificates: ClientCertificates,
+    /// CAs whose client certificates are trusted.
+    #[schemars(length(max = MEMBERSHIPS_MAX))]
+    #[schemars(extend("uniqueItems" = true, "x-flag" = "tls-authority", "x-flag-alias" = "trust"))]
+    pub authorities: Vec<Ref<Authority>>,
+}
+
+/// A TLS version.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+pub enum TlsVersion {
+    /// TLS 1.2, with AEAD ciphers and ephemeral key exchange only.
+    #[serde(rename = "1.2")]
+    V12,
+    /// TLS 1.3.
+    #[serde(rename = "1.3")]
+    V13,
+}
+
+/// Whether clients are asked for certificates.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum ClientCertificates {
+    /// No certificate is requested.
+    #[default]
+    Off,
+    /// A client may connect without a certificate, but not with an invalid one.
+    Optional,
+    /// A valid certificate is required.
+    Required,
+}
+
+/// FTP data connections and TLS requirements.
+#[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct FtpSettings {
+    /// First and last port for passive data connections, such as 50000-50999.
+    #[default((50_000, 50_999))]
+    #[serde(serialize_with = "serialize_ports", deserialize_with = "deserialize_ports")]
+    #[schemars(with = "String", extend("pattern" = "^[0-9]{4,5}-[0-9]{4,5}$"))]
+    pub passive_ports: (u16, u16),
+    /// The address to announce for passive data connections: an IPv4 address, a host name, or `connection` for the
+    /// address that the client connected to.
+    pub passive_address: PassiveAddress,
+    /// Other passive addresses for clients from certain networks. The first match wins.
+    #[schemars(length(max = 50))]
+    pub passive_networks: Vec<PassiveNetwork>,
+    /// Allow active mode (PORT and EPRT).
+    #[default(true)]
+    pub active: bool,
+    /// Which peers may open a session's passive data connections.
+    pub data_peer: DataPeer,
+    /// Require AUTH TLS before login. The default is false for the kind `ftp`.
+    #[default(true)]
+    pub require_tls_control: bool,
+    /// Require TLS on data connections. The default is false for the kind `ftp`.
+    #[default(true)]
+    pub require_tls_data: bool,
+    /// Publish uploads whose TLS stream ends without close_notify, for clients that never send it.
+    pub allow_missing_close_notify: bool,
+    /// Abort a transfer after this time without progress.
+    #[default(TimeSpan::mins(2))]
+    #[schemars(extend("x-min" = "1s", "x-max" = "7d"))]
+    pub data_idle: TimeSpan,
+    /// Abort a transfer whose average rate per second is below this; 0 accepts any rate.
+    #[schemars(extend("x-max" = "1GiB"))]
+    pub minimum_rate: ByteSize,
+}
+
+fn serialize_ports<S: serde::Serializer>((first, last): &(u16, u16), serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(&format_args!("{first}-{last}"))
+}
+
+fn deserialize_ports<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<(u16, u16), D::Error> {
+    let expected = "expected the first and the last port, from 1024 to 65535, such as `50000-50999`";
+    String::deserialize(deserializer)?
+        .split_once('-')
+        .and_then(|(first, last)| Some((first.trim().parse().ok()?, last.trim().parse().ok()?)))
+        .filter(|(first, last)| 1024 <= *first && first <= last)
+        .ok_or_else(|| serde::de::Error::custom(expected))
+}
+
+/// The address in the reply to PASV.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(try_from = "String", into = "String")]
+pub enum PassiveAddress {
+    /// The address that the control connection arrived at.
+    #[default]
+    Connection,
+    /// A fixed address.
+    Address(Ipv4Addr),
+    /// A host name, which is resolved when it is needed.
+    Name(String),
+}
+
+/// Text that is not a [`PassiveAddress`].
+#[derive(Debug, thiserror::Error)]
+#[error("expected `connection`, an IPv4 address or the name of a host")]
+pub struct PassiveAddressError;
+
+impl TryFrom<String> for PassiveAddress {
+    type Error = PassiveAddressError;
+
+    fn try_from(text: String) -> Result<Self, PassiveAddressError> {
+        if text == "connection" {
+            return Ok(Self::Connection);
+        }
+        if let Ok(address) = text.parse() {
+            return Ok(Self::Address(address));
+        }
+        // RFC 1035, section 2.3.1. A numeric last label would be a mistyped address.
+        let is_label = |part: &str| {
+            let valid = part.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+            valid && (1..=63).contains(&part.len()) && !part.starts_with('-')
+        };
+        let is_numeric = |part: &str| part.bytes().all(|byte| byte.is_ascii_digit());
+        if text.len() > 253 || !text.split('.').all(is_label) || text.rsplit('.').next().is_some_and(is_numeric) {
+            return Err(PassiveAddressError);
+        }
+        Ok(Self::Name(text))
+    }
+}
+
+impl From<PassiveAddress> for String {
+    fn from(address: PassiveAddress) -> Self {
+        match address {
+            PassiveAddress::Connection => "connection".to_owned(),
+            PassiveAddress::Address(address) => address.to_string(),
+            PassiveAddress::Name(name) => name,
+        }
+    }
+}
+
+/// The passive address for clients from one network.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PassiveNetwork {
+    /// The clients' network.
+    pub clients: Network,
+    /// The address to announce to them.
+    pub address: PassiveAddress,
+}
+
+/// Which peers may open a session's data connections.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum DataPeer {
+    /// Only the address of the control connection.
+    #[default]
+    SameAddress,
+    /// Its network: the same /24, or /64 for IPv6.
+    SameNetwork,
+    /// Any address that resumes the control connection's TLS session, or the same address with the client certificate
+    /// that logged in. Without TLS, the same address.
+    Resumed,
+}
+
+impl DataPeer {
+    /// Returns the rule for a data connection without TLS.
+    pub fn without_tls(self) -> Self {
+        match self {
+            Self::Resumed => Self::SameAddress,
+            other => other,
+        }
+    }
+}
+
+/// HTTP features and timeouts.
+#[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct HttpSettings {
+    /// Serve the web client at `/`.
+    #[default(true)]
+    pub file_manager: bool,
+    /// Serve the file API under `/api/files/v1`.
+    #[default(true)]
+    pub file_api: bool,
+    /// Serve WebDAV under `/dav`.
+    #[default(true)]
+    pub webdav: bool,
+    /// Redirect every request to HTTPS on this port (kind `http` only).
+    #[schemars(range(min = 1))]
+    pub redirect_port: Option<u16>,
+    /// The max-age of Strict-Transport-Security (kind `https` only); 0 omits the header.
+    #[default(TimeSpan::days(365))]
+    #[schemars(extend("x-min" = "1s", "x-max" = "730d", "x-allow-zero" = true))]
+    pub hsts: TimeSpan,
+    /// Time allowed for receiving the headers of a request.
+    #[default(TimeSpan::secs(20))]
+    #[schemars(extend("x-min" = "1s", "x-max" = "7d"))]
+    pub header_timeout: TimeSpan,
+    /// Abort a request or response body after this time without progress.
+    #[default(TimeSpan::mins(2))]
+    #[schemars(extend("x-min" = "1s", "x-max" = "7d"))]
+    pub body_idle: TimeSpan,
+    /// Maximum size of an uploaded body; with 0 only the account's limit applies.
+    pub max_body_size: ByteSize,
+    /// Lifetime of a browser login.
+    #[default(TimeSpan::hours(12))]
+    #[schemars(extend("x-min" = "1m", "x-max" = "30d"))]
+    pub web_session: TimeSpan,
+    /// The name that the web client shows instead of Argosy.
+    #[schemars(length(max = 100))]
+    pub portal_name: String,
+}

@@ -1,0 +1,106 @@
+//! The `settings` resource.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use smart_default::SmartDefault;
+
+use crate::catalog::limits::{FORMER_PASSWORDS_MAX, SOURCES_MAX};
+use crate::catalog::{FieldError, KindInfo, Network, Resource};
+use crate::units::TimeSpan;
+
+/// The name of the only settings object.
+pub const SETTINGS_NAME: &str = "cluster";
+
+/// Settings that apply to the whole cluster.
+#[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Settings {
+    /// Delay after the first failed login. It doubles with each further failure.
+    #[default(TimeSpan::millis(500))]
+    #[schemars(extend("x-max" = "10m"))]
+    pub login_delay: TimeSpan,
+    /// Upper limit of the delay after failed logins.
+    #[default(TimeSpan::secs(10))]
+    #[schemars(extend("x-max" = "10m"))]
+    pub max_login_delay: TimeSpan,
+    /// Failed logins are forgotten after this time without another failure.
+    #[default(TimeSpan::mins(15))]
+    #[schemars(extend("x-min" = "1s", "x-max" = "7d"))]
+    pub failure_window: TimeSpan,
+    /// Unfinished uploads of a node that has left the cluster are removed after this time.
+    #[default(TimeSpan::days(7))]
+    #[schemars(extend("x-min" = "1h", "x-max" = "3650d"))]
+    pub max_staged_age: TimeSpan,
+    /// A node rejects logins and file operations after this time without contact with a leader.
+    #[schemars(extend("x-min" = "30s", "x-max" = "3650d"))]
+    pub max_staleness: Option<TimeSpan>,
+    /// An account that has not been used for this time cannot log in. Use is tracked in whole days.
+    #[schemars(extend("x-min" = "1d", "x-max" = "3650d"))]
+    pub max_inactivity: Option<TimeSpan>,
+    /// Password policy for accounts.
+    #[schemars(title = "Passwords", extend("x-flag-prefix" = "password"))]
+    pub passwords: PasswordRules,
+    /// When failed logins lead to a ban.
+    #[schemars(title = "Bans for failed logins")]
+    pub throttle: Throttle,
+}
+
+/// Password policy. It applies to accounts, not to administrators or imported hashes.
+#[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct PasswordRules {
+    /// Minimum length in characters.
+    #[default(8)]
+    #[schemars(range(min = 1, max = 1024))]
+    pub min_length: u32,
+    /// Minimum estimated entropy in bits; 0 accepts any password.
+    #[schemars(range(max = 256))]
+    pub min_entropy: u32,
+    /// A password must be changed after this time.
+    #[schemars(extend("x-min" = "1d", "x-max" = "3650d"))]
+    pub max_age: Option<TimeSpan>,
+    /// Number of previous passwords that cannot be reused.
+    #[schemars(range(max = FORMER_PASSWORDS_MAX))]
+    pub history_count: u32,
+}
+
+/// When failed logins, counted over all nodes, lead to a ban.
+#[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Throttle {
+    /// Failed logins from one address within the failure window before it is banned; 0 never bans.
+    #[default(20)]
+    #[schemars(range(max = 1_000_000))]
+    pub max_failures_per_address: u32,
+    /// Failed logins to one account within the failure window before it is banned; 0 never bans.
+    #[schemars(range(max = 1_000_000))]
+    pub max_failures_per_account: u32,
+    /// Duration of an automatic ban.
+    #[default(TimeSpan::mins(15))]
+    #[schemars(extend("x-min" = "1s", "x-max" = "3650d"))]
+    pub ban_duration: TimeSpan,
+    /// Networks that are never delayed or banned.
+    #[schemars(length(max = SOURCES_MAX), extend("x-flag" = "throttle-allow"))]
+    pub allow: Vec<Network>,
+}
+
+impl Resource for Settings {
+    const INFO: KindInfo = KindInfo {
+        singleton: Some(SETTINGS_NAME),
+        ..KindInfo::new("settings", "settings", "Show and change cluster-wide settings")
+    };
+
+    fn dependent_defaults(spec: &Value) -> Value {
+        let delay = TimeSpan::deserialize(&spec["login_delay"]).unwrap_or_default();
+        json!({ "max_login_delay": delay.max(Self::default().max_login_delay) })
+    }
+
+    fn validate(&mut self) -> Result<(), FieldError> {
+        if self.max_login_delay < self.login_delay {
+            let reason = format!("must be at least `login_delay`, which is {}", self.login_delay);
+            return Err(FieldError::new("max_login_delay", reason));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,79 @@
+//! The `storage` resource.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use smart_default::SmartDefault;
+
+use crate::catalog::{FieldError, KindInfo, Resource};
+use crate::path::{PathError, VirtualPath};
+use crate::units::ByteSize;
+
+/// A folder that every node sees under the same path: a shared mount, or the local disk of a single node.
+#[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+#[schemars(extend("required" = ["root"]))]
+pub struct Storage {
+    /// Absolute path of the folder on every node. Use a folder inside a mount, because the mount point itself also
+    /// exists when nothing is mounted.
+    #[schemars(length(max = 4096), extend("format" = "path", "pattern" = "^/"))]
+    pub root: String,
+    /// What an acknowledged upload survives.
+    pub durability: Durability,
+    /// Keep interrupted uploads so that they can be resumed.
+    #[default(true)]
+    pub keep_partial_uploads: bool,
+    /// Reject uploads when less than this is free. With 0 they can fill the disk, which also blocks configuration
+    /// changes if a node's data is on it.
+    #[default(ByteSize(1 << 30))]
+    pub reserve: ByteSize,
+    /// The file system ignores case, as SMB and vfat do, so a rule for `/secret` also applies to `/SECRET`.
+    pub case_insensitive: bool,
+}
+
+/// What an acknowledged upload survives.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Durability {
+    /// A power cut: every upload is synced before it is acknowledged.
+    #[default]
+    Strict,
+    /// A killed process, but not a power cut: uploads are not synced.
+    Relaxed,
+}
+
+impl Resource for Storage {
+    const INFO: KindInfo = KindInfo {
+        columns: &[
+            ("NAME", "name"),
+            ("ROOT", "spec.root"),
+            ("DURABILITY", "spec.durability"),
+            ("RESERVE", "spec.reserve"),
+            ("REVISION", "revision"),
+        ],
+        example: "Example:\n  argosy storage create files --root /srv/files/argosy --wait",
+        ..KindInfo::new("storage", "storages", "Manage the storages that hold files")
+    };
+
+    fn validate(&mut self) -> Result<(), FieldError> {
+        // Normalized, because running transfers are aborted when the root changes.
+        let parts: Vec<_> = self.root.split('/').filter(|part| !part.is_empty()).collect();
+        if parts.is_empty() {
+            return Err(FieldError::new("root", "is `/`, the whole machine; name a folder"));
+        }
+        self.root = format!("/{}", parts.join("/"));
+        Ok(())
+    }
+}
+
+impl Storage {
+    /// Returns `path` case-folded if the storage is case-insensitive, and unchanged otherwise.
+    ///
+    /// # Errors
+    /// Fails if the folded path is too long.
+    pub fn spelled(&self, path: VirtualPath) -> Result<VirtualPath, PathError> {
+        match self.case_insensitive {
+            true => VirtualPath::parse(path.folded().as_bytes()),
+            false => Ok(path),
+        }
+    }
+}

@@ -1,0 +1,34 @@
+//! `argosy get KIND [NAME]`: any object as it is, ready for `argosy apply`.
+
+use clap::Args;
+use serde_json::Value;
+
+use crate::catalog::Kind;
+use crate::cli::error::CliError;
+use crate::cli::output::{self, Format};
+use crate::cli::resource::read::{self, ListArgs};
+use crate::cli::{Context, Run, parse};
+
+/// Options of `get`.
+#[derive(Debug, Args)]
+pub struct GetArgs {
+    #[arg(help = format!("One of: {}", Kind::ALL.map(|kind| kind.as_str()).join(", ")), value_parser = parse::kind)]
+    kind: Kind,
+    /// Only this object
+    #[arg(value_parser = parse::name)]
+    name: Option<String>,
+}
+
+impl Run for GetArgs {
+    async fn run(self, context: &Context) -> Result<(), CliError> {
+        let value = match &self.name {
+            Some(name) => read::get(context, self.kind, name).await?.body,
+            None => Value::Array(read::all(context, self.kind, &ListArgs::default()).await?),
+        };
+        let format = match context.format {
+            Format::Table => Format::Yaml,
+            format => format,
+        };
+        output::value(format, &value)
+    }
+}

@@ -1,0 +1,9 @@
+//! Commands that work on objects of any kind: `apply`, `get`, `export`, `watch`, `history`, `diff` and `rollback`.
+
+pub mod apply;
+pub mod export;
+pub mod get;
+pub mod history;
+mod plan;
+pub mod rollback;
+pub mod watch;

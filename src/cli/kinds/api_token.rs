@@ -1,0 +1,29 @@
+//! Additional verbs of `argosy api-token`.
+
+use clap::Subcommand;
+
+use crate::catalog::Kind;
+use crate::cli::error::CliError;
+use crate::cli::resource::edit::WriteArgs;
+use crate::cli::resource::{self, Fields, NameArg};
+use crate::cli::{Context, Run};
+
+/// Additional verbs of API tokens.
+#[derive(Debug, Subcommand)]
+pub enum ApiTokenCommand {
+    /// Replace a token's secret and print the new one once; the old one stops working
+    Rotate {
+        #[command(flatten)]
+        one: NameArg,
+        #[command(flatten)]
+        write: WriteArgs,
+    },
+}
+
+impl Run for ApiTokenCommand {
+    async fn run(self, context: &Context) -> Result<(), CliError> {
+        let Self::Rotate { one, write } = self;
+        let fields = Fields::from_iter([("rotate".to_owned(), true.into())]);
+        resource::patch(context, Kind::ApiToken, &one.name, fields, &write, "has a new secret").await
+    }
+}

@@ -1,0 +1,62 @@
+//! Hand-written verbs and flags of individual resource kinds. A kind that needs none does not appear here.
+
+mod account;
+mod account_certificate;
+mod account_key;
+mod account_token;
+mod api_token;
+mod authority;
+mod certificate;
+mod grant;
+mod group;
+mod host_key;
+mod hours;
+mod mount;
+mod role;
+mod service;
+
+use super::input::PasswordArgs;
+use super::resource::{CustomFlags, CustomVerbs, Extension};
+use crate::catalog::Kind;
+
+/// Returns what `kind` adds to its derived commands.
+pub fn extension(kind: Kind) -> Extension {
+    let mut extension = Extension::default();
+    match kind {
+        Kind::Account => {
+            extension.create = CustomFlags::of::<account::AccountArgs>();
+            extension.set = CustomFlags::of::<account::AccountArgs>();
+            extension.verbs = CustomVerbs::of::<account::AccountCommand>();
+        }
+        Kind::Administrator => {
+            extension.create = CustomFlags::of::<PasswordArgs>();
+            extension.set = CustomFlags::of::<PasswordArgs>();
+        }
+        Kind::ApiToken => extension.verbs = CustomVerbs::of::<api_token::ApiTokenCommand>(),
+        Kind::Authority => {
+            extension.create = CustomFlags::of::<authority::NewAuthorityArgs>();
+            extension.set = CustomFlags::of::<authority::AuthorityArgs>();
+            extension.verbs = CustomVerbs::of::<authority::AuthorityCommand>();
+        }
+        Kind::Certificate => {
+            extension.create = CustomFlags::of::<certificate::SelfSignedArgs>();
+            extension.set = CustomFlags::of::<certificate::SelfSignedArgs>();
+            extension.verbs = CustomVerbs::of::<certificate::CertificateCommand>();
+            extension.row = certificate::add_days_left;
+        }
+        Kind::Group => extension.verbs = CustomVerbs::of::<group::GroupCommand>(),
+        Kind::HostKey => {
+            extension.create = CustomFlags::of::<host_key::HostKeyArgs>();
+            extension.set = CustomFlags::of::<host_key::CertificateArgs>();
+        }
+        Kind::Role => extension.verbs = CustomVerbs::of::<role::RoleCommand>(),
+        Kind::Service => {
+            extension.create = CustomFlags::of::<service::ServiceArgs>();
+            extension.set = CustomFlags::of::<service::ServiceArgs>();
+            extension.verbs = CustomVerbs::of::<service::ServiceCommand>();
+            extension.complete = |context, spec| Box::pin(service::add_defaults(context, spec));
+        }
+        _ => {}
+    }
+    extension
+}

@@ -1,0 +1,23 @@
+//! Additional verbs of `argosy role`.
+
+use clap::Subcommand;
+
+use super::grant::GrantCommand;
+use crate::catalog::Kind;
+use crate::cli::error::CliError;
+use crate::cli::{Context, Run};
+
+/// Additional verbs of roles.
+#[derive(Debug, Subcommand)]
+pub enum RoleCommand {
+    /// Manage what the role allows and denies
+    #[command(subcommand)]
+    Grant(GrantCommand),
+}
+
+impl Run for RoleCommand {
+    async fn run(self, context: &Context) -> Result<(), CliError> {
+        let Self::Grant(command) = self;
+        command.run(context, Kind::Role).await
+    }
+}

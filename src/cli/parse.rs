@@ -1,0 +1,114 @@
+//! Parsers for argument values. A value that they reject is a usage error (exit code 2), and nothing is sent.
+
+use serde_json::Value;
+
+use crate::catalog::{Kind, Operation};
+use crate::clock::{Clock, UnixMillis};
+use crate::ids::Name;
+use crate::path::VirtualPath;
+use crate::units::TimeSpan;
+
+/// The value that clears an optional field or empties a list.
+pub const NONE: &str = "none";
+
+/// Why an argument value was rejected.
+#[derive(Debug, thiserror::Error)]
+pub enum ValueError {
+    /// The value does not have the described form.
+    #[error("expected {0}")]
+    Expected(&'static str),
+    /// An integer is outside its inclusive range.
+    #[error("{value} is not in {min}..={max}")]
+    OutOfRange { value: i128, min: i128, max: i128 },
+    /// The value is not one of a fixed set.
+    #[error("known {what} are {}", .known.join(", "))]
+    Unknown {
+        what: &'static str,
+        known: Vec<&'static str>,
+    },
+    /// The value is neither a timestamp nor a duration.
+    #[error("`{0}` is neither a time such as 2027-01-31T12:00:00Z nor a duration from now such as 30d")]
+    Timestamp(String),
+    /// The parser of the value's own type rejected it.
+    #[error(transparent)]
+    Invalid(Box<dyn std::error::Error + Send + Sync>),
+}
+
+impl ValueError {
+    /// Wraps the error of another parser.
+    pub fn invalid(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
+        Self::Invalid(error.into())
+    }
+}
+
+/// Parses an object name.
+pub fn name(text: &str) -> Result<String, ValueError> {
+    Ok(Name::parse(text).map_err(ValueError::invalid)?.to_string())
+}
+
+/// Parses the name of a resource kind.
+pub fn kind(text: &str) -> Result<Kind, ValueError> {
+    Kind::parse(text).ok_or_else(|| ValueError::Unknown {
+        what: "kinds",
+        known: Kind::ALL.map(|kind| kind.as_str()).to_vec(),
+    })
+}
+
+/// Parses the name of a file operation, or `all`.
+pub fn operation(text: &str) -> Result<String, ValueError> {
+    let operations = Operation::ALL.map(|operation| operation.as_str());
+    let known: Vec<_> = ["all"].into_iter().chain(operations).collect();
+    if known.contains(&text) {
+        return Ok(text.to_owned());
+    }
+    let what = "operations";
+    Err(ValueError::Unknown { what, known })
+}
+
+/// Parses an absolute virtual path.
+pub fn virtual_path(text: &str) -> Result<VirtualPath, ValueError> {
+    if !text.starts_with('/') {
+        return Err(ValueError::Expected("the path to begin with `/`"));
+    }
+    VirtualPath::parse(text.as_bytes()).map_err(ValueError::invalid)
+}
+
+/// Parses an RFC 3339 timestamp or a duration from now into an RFC 3339 string, and `none` into null.
+pub fn timestamp(text: &str) -> Result<Value, ValueError> {
+    if text == NONE {
+        return Ok(Value::Null);
+    }
+    let time = match text.parse::<TimeSpan>() {
+        Ok(from_now) => i64::try_from(from_now.0.as_millis())
+            .ok()
+            .map(|millis| UnixMillis(Clock::system().now().0.saturating_add(millis))),
+        Err(_) => UnixMillis::from_rfc3339(text).ok(),
+    };
+    let time = time.ok_or_else(|| ValueError::Timestamp(text.to_owned()))?;
+    Ok(time.to_rfc3339().into())
+}
+
+/// Combines the values of a repeatable flag: `None` if it was not given, and the empty list for `none` alone.
+pub fn list(values: impl IntoIterator<Item = impl Into<Value>>) -> Option<Value> {
+    let values: Vec<Value> = values.into_iter().map(Into::into).collect();
+    match values.as_slice() {
+        [] => None,
+        [only] if only == NONE => Some(Value::Array(Vec::new())),
+        _ => Some(values.into()),
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_timestamp_is_a_time_a_duration_from_now_or_none() {
+        assert_eq!(timestamp("none").unwrap(), Value::Null);
+        let time = timestamp("2027-01-31T12:00:00+01:00").unwrap();
+        assert_eq!(time, "2027-01-31T11:00:00.000Z");
+        assert!(timestamp("1h").unwrap().is_string());
+        assert!(timestamp("tomorrow").is_err());
+    }
+}

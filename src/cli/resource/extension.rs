@@ -1,0 +1,132 @@
+//! The hand-written additions that a resource kind can make to its derived commands.
+
+use std::pin::Pin;
+
+use clap::{ArgGroup, ArgMatches, Args, Command, Subcommand};
+use serde_json::Value;
+
+use super::flags::{self, Flag};
+use super::{Fields, args, put};
+use crate::admin::dto::input_schema;
+use crate::catalog::Kind;
+use crate::cli::error::CliError;
+use crate::cli::{Context, Run};
+
+type Task<'a> = Pin<Box<dyn Future<Output = Result<(), CliError>> + 'a>>;
+
+/// What a kind adds to its derived commands. The default adds nothing.
+pub struct Extension {
+    /// Additional flags of `create`.
+    pub create: CustomFlags,
+    /// Additional flags of `set`.
+    pub set: CustomFlags,
+    /// Additional verbs.
+    pub verbs: CustomVerbs,
+    /// Fills in fields of a new object that the flags left out and that depend on other objects.
+    pub complete: for<'a> fn(&'a Context, &'a mut Fields) -> Task<'a>,
+    /// Adds computed cells to a table row of `list`.
+    pub row: fn(&mut Value),
+}
+
+impl Default for Extension {
+    fn default() -> Self {
+        Self {
+            create: CustomFlags::default(),
+            set: CustomFlags::default(),
+            verbs: CustomVerbs {
+                add_to: |command| command,
+                run: |_, _| Box::pin(async { Err(CliError::usage("unknown subcommand")) }),
+            },
+            complete: |_, _| Box::pin(async { Ok(()) }),
+            row: |_| {},
+        }
+    }
+}
+
+/// Hand-written flags that set fields of a spec.
+pub trait ToPatch {
+    /// Dotted paths of the fields that get no derived flag, including the fields inside them. `*` means all fields.
+    const REPLACES: &'static [&'static str] = &[];
+
+    /// Returns the fields that were given. Reads files and prompts for passwords; `label` names the object in a prompt.
+    fn to_patch(self, label: &str) -> Result<Fields, CliError>;
+}
+
+/// The hand-written flags of `create` or `set`.
+///
+/// They can refer to a derived flag, in `conflicts_with` for example, by the ID `spec.` plus the field's dotted path.
+pub struct CustomFlags {
+    augment: fn(Command) -> Command,
+    to_patch: fn(&ArgMatches, &str) -> Result<Fields, CliError>,
+    replaces: &'static [&'static str],
+}
+
+impl Default for CustomFlags {
+    fn default() -> Self {
+        Self {
+            augment: |command| command,
+            to_patch: |_, _| Ok(Fields::new()),
+            replaces: &[],
+        }
+    }
+}
+
+impl CustomFlags {
+    /// Adds the flags of `A`.
+    pub fn of<A: Args + ToPatch>() -> Self {
+        Self {
+            augment: A::augment_args,
+            to_patch: |matches, label| args::<A>(matches)?.to_patch(label),
+            replaces: A::REPLACES,
+        }
+    }
+
+    /// Returns the derived flags of `kind` that no hand-written flag replaces, by field or by name.
+    fn derived(&self, kind: Kind) -> impl Iterator<Item = &'static Flag> {
+        let (custom, replaces) = ((self.augment)(Command::new("custom")), self.replaces);
+        flags::of(kind).iter().filter(move |flag| {
+            let same_name = custom.get_arguments().any(|arg| arg.get_long() == Some(flag.long()));
+            !same_name && !replaces.iter().any(|field| *field == "*" || flag.is_within(field))
+        })
+    }
+
+    /// Adds the derived and the hand-written flags to `command`.
+    pub(super) fn add_to(&self, mut command: Command, kind: Kind, create: bool) -> Command {
+        let schema = input_schema(kind);
+        for flag in self.derived(kind) {
+            command = command.arg(flag.arg(create));
+        }
+        let is_exclusive = |flag: &&Flag| flags::strings(&schema["x-exclusive"]).any(|field| field == flag.path());
+        let exclusive: Vec<_> = self.derived(kind).filter(is_exclusive).map(Flag::id).collect();
+        if !exclusive.is_empty() {
+            let required = create && schema["x-exclusive-required"] == true;
+            command = command.group(ArgGroup::new("exclusive").args(exclusive).required(required));
+        }
+        (self.augment)(command)
+    }
+
+    /// Returns the fields that the derived and the hand-written flags set. A derived flag overrides the other.
+    pub(super) fn read(&self, matches: &ArgMatches, kind: Kind, label: &str) -> Result<Fields, CliError> {
+        let mut fields = (self.to_patch)(matches, label)?;
+        for flag in self.derived(kind) {
+            put(&mut fields, flag.path(), flag.value(matches)?);
+        }
+        Ok(fields)
+    }
+}
+
+/// The hand-written verbs of a kind.
+pub struct CustomVerbs {
+    pub(super) add_to: fn(Command) -> Command,
+    pub(super) run: for<'a> fn(&'a Context, &'a ArgMatches) -> Task<'a>,
+}
+
+impl CustomVerbs {
+    /// Adds the subcommands of `S`.
+    pub fn of<S: Subcommand + Run + 'static>() -> Self {
+        Self {
+            add_to: S::augment_subcommands,
+            run: |context, matches| Box::pin(async move { args::<S>(matches)?.run(context).await }),
+        }
+    }
+}

@@ -1,0 +1,438 @@
+//! Derives the flags of `create` and `set` from the JSON Schema of a spec.
+//!
+//! A scalar field gets a flag with its name in kebab-case. A list of scalars gets a repeatable flag in the singular.
+//! Fields of nested objects are treated like top-level fields. Maps and lists of objects get no flag.
+//!
+//! | Keyword | Effect |
+//! |---|---|
+//! | `x-flag` | A string replaces the flag's name. `false` omits the field and everything inside it, as `readOnly` does. |
+//! | `x-flag-alias` | A second, hidden name. |
+//! | `x-flag-prefix`, `title` | On a nested object: the prefix and the help heading of its fields' flags. |
+//! | `x-comma` | On a list: values can also be separated by commas. |
+//! | `x-exclusive`, `x-exclusive-required` | On the spec: at most one of these flags, and in `create` exactly one. |
+//! | `x-optional` | The flag accepts `none`, which clears the field. |
+//! | `x-secret` | The flag is `--NAME-file FILE`, so that the secret never appears in the process list. |
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::sync::OnceLock;
+
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser, ValueParser};
+use clap::{Arg, ArgAction, ArgMatches};
+use serde_json::{Number, Value};
+
+use crate::admin::dto::input_schema;
+use crate::catalog::Kind;
+use crate::cli::error::CliError;
+use crate::cli::parse::{self, NONE, ValueError};
+use crate::cli::{input, output};
+use crate::units::{ByteSize, TimeSpan};
+
+/// Starts the argument ID of every derived flag, so that it cannot collide with that of another argument.
+const ID_PREFIX: &str = "spec.";
+
+/// A flag that sets one field.
+pub struct Flag {
+    /// [`ID_PREFIX`] and the field's dotted path.
+    id: String,
+    long: String,
+    heading: Option<&'static str>,
+    required: bool,
+    /// The schema of the field.
+    field: &'static Value,
+    /// The schema of one value: that of the field, or of a list's items.
+    scalar: &'static Value,
+}
+
+/// Returns the flags of a kind in declaration order.
+pub fn of(kind: Kind) -> &'static [Flag] {
+    // clap needs names with a static lifetime.
+    static FLAGS: [OnceLock<Vec<Flag>>; Kind::ALL.len()] = [const { OnceLock::new() }; Kind::ALL.len()];
+    let slot = Kind::ALL.iter().zip(&FLAGS).find(|(other, _)| **other == kind);
+    slot.map_or(&[][..], |(_, flags)| flags.get_or_init(|| derive(input_schema(kind))))
+}
+
+fn derive(schema: &'static Value) -> Vec<Flag> {
+    let mut flags = Vec::new();
+    collect(schema, ID_PREFIX, "", None, &mut flags);
+    flags
+}
+
+fn collect(object: &'static Value, id: &str, prefix: &str, heading: Option<&'static str>, flags: &mut Vec<Flag>) {
+    let mut fields: Vec<_> = object["properties"].as_object().into_iter().flatten().collect();
+    fields.sort_by_key(|(name, field)| {
+        let listed = strings(&object["x-order"]).position(|other| other == name.as_str());
+        (listed, field["x-order"].as_u64())
+    });
+    for (name, field) in fields {
+        if field["readOnly"] == true || field["x-flag"] == false {
+            continue;
+        }
+        if field["properties"].is_object() {
+            let own = field["x-flag-prefix"].as_str();
+            let prefix = own.map_or_else(|| prefix.to_owned(), |own| format!("{prefix}{own}-"));
+            let heading = field["title"].as_str().or(heading);
+            collect(field, &format!("{id}{name}."), &prefix, heading, flags);
+            continue;
+        }
+        let is_list = field["type"] == "array";
+        let Some(scalar) = scalar(if is_list { &field["items"] } else { field }) else {
+            continue;
+        };
+        let long = match field["x-flag"].as_str() {
+            Some(long) => long.to_owned(),
+            None => {
+                let stem = if is_list { singular(name) } else { name.clone() };
+                let suffix = if is_secret(field) { "-file" } else { "" };
+                format!("{prefix}{}{suffix}", stem.replace('_', "-"))
+            }
+        };
+        flags.push(Flag {
+            id: format!("{id}{name}"),
+            long,
+            heading,
+            required: id == ID_PREFIX && strings(&object["required"]).any(|other| other == name.as_str()),
+            field,
+            scalar,
+        });
+    }
+}
+
+/// Returns the schema of the form that fits into one argument, if there is one.
+fn scalar(schema: &'static Value) -> Option<&'static Value> {
+    let is_scalar = matches!(
+        schema["type"].as_str(),
+        Some("boolean" | "integer" | "number" | "string")
+    );
+    if is_scalar || schema["format"].is_string() {
+        return Some(schema);
+    }
+    schema["anyOf"].as_array()?.iter().find(|form| form["type"] == "string")
+}
+
+fn is_secret(field: &Value) -> bool {
+    field["x-secret"] == true || field["items"]["x-secret"] == true
+}
+
+/// Iterates over the strings in a JSON array.
+pub fn strings(list: &Value) -> impl Iterator<Item = &str> {
+    list.as_array().into_iter().flatten().filter_map(Value::as_str)
+}
+
+fn singular(name: &str) -> String {
+    let endings = [("ies", "y"), ("sses", "ss"), ("ss", "ss"), ("s", "")];
+    let replace = |(plural, singular): &(&str, &str)| Some(name.strip_suffix(plural)?.to_owned() + singular);
+    endings.iter().find_map(replace).unwrap_or_else(|| name.to_owned())
+}
+
+/// Returns the first paragraph of a doc comment on one line, without the final period.
+fn summary(description: &Value) -> String {
+    let lines = description.as_str().unwrap_or_default().lines().map(str::trim);
+    let lines: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
+    lines.join(" ").trim_end_matches('.').to_owned()
+}
+
+impl Flag {
+    /// Returns the flag's argument ID.
+    pub fn id(&self) -> &str {
+        &self.id
+    }
+
+    /// Returns the flag's name without the dashes.
+    pub fn long(&self) -> &str {
+        &self.long
+    }
+
+    /// Returns the field's dotted path in the spec.
+    pub fn path(&self) -> &str {
+        &self.id[ID_PREFIX.len()..]
+    }
+
+    /// Returns whether the flag sets the field at the dotted `path`, or a field inside it.
+    pub fn is_within(&self, path: &str) -> bool {
+        let rest = self.path().strip_prefix(path);
+        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+    }
+
+    fn is_list(&self) -> bool {
+        self.field["type"] == "array"
+    }
+
+    /// Builds the argument for `create`, or for `set` if `create` is false.
+    pub fn arg(&'static self, create: bool) -> Arg {
+        let (value_name, parser) = self.parser(create);
+        Arg::new(self.id.as_str())
+            .long(self.long.as_str())
+            .aliases(self.field["x-flag-alias"].as_str())
+            .help(self.help(create))
+            .help_heading(self.heading)
+            .required(create && self.required)
+            .value_name(value_name)
+            .value_parser(parser)
+            .value_delimiter((self.field["x-comma"] == true).then_some(','))
+            .hide_possible_values(self.scalar["type"] == "boolean")
+            .action(if self.is_list() {
+                ArgAction::Append
+            } else {
+                ArgAction::Set
+            })
+    }
+
+    fn help(&self, create: bool) -> String {
+        let secret = is_secret(self.field);
+        let notes = [
+            (secret, "read from this file, or from standard input for `-`"),
+            (self.scalar["type"] == "boolean", "true or false"),
+            (
+                self.scalar["format"] == "date-time",
+                "RFC 3339, or a duration from now such as 30d",
+            ),
+            (self.field["x-comma"] == true, "comma-separated"),
+            (self.is_list(), "can be repeated"),
+            (self.is_list() && !secret, "`none` empties the list"),
+            (
+                self.field["x-optional"] == true && !create && !secret,
+                "`none` clears it",
+            ),
+        ];
+        let mut help = summary(&self.field["description"]);
+        for (_, note) in notes.iter().filter(|(applies, _)| *applies) {
+            help += if help.is_empty() { "" } else { "; " };
+            help += note;
+        }
+        // `set` leaves an omitted field unchanged, so a default would mislead there.
+        match &self.field["default"] {
+            Value::String(text) if create && !text.is_empty() => format!("{help} [default: {}]", output::clean(text)),
+            value @ (Value::Bool(_) | Value::Number(_)) if create => format!("{help} [default: {value}]"),
+            _ => help,
+        }
+    }
+
+    /// Returns the value's placeholder in the help, and its parser. All but secrets parse into a JSON value.
+    fn parser(&self, create: bool) -> (&'static str, ValueParser) {
+        if is_secret(self.field) {
+            return ("FILE", ValueParser::path_buf());
+        }
+        let schema = self.scalar;
+        // What `none` parses into. For a list, `parse::list` interprets it later.
+        let none = match self.is_list() {
+            true => Some(Value::from(NONE)),
+            false => (self.field["x-optional"] == true).then_some(Value::Null),
+        };
+        let is_boolean = schema["type"] == "boolean";
+        if is_boolean || schema["enum"].is_array() {
+            let mut names: Vec<&'static str> = strings(&schema["enum"]).collect();
+            if is_boolean {
+                names = vec!["true", "false"];
+            }
+            let none = none.filter(|_| !names.contains(&NONE));
+            let choices = names
+                .into_iter()
+                .map(|name| match &schema["x-enum-descriptions"][name] {
+                    Value::Null => PossibleValue::new(name),
+                    description => PossibleValue::new(name).help(summary(description)),
+                });
+            let choices = choices.chain(none.as_ref().map(|_| PossibleValue::new(NONE).hide(true)));
+            let parser = PossibleValuesParser::new(choices).map(move |text: String| match &none {
+                Some(none) if text == NONE => none.clone(),
+                _ if is_boolean => Value::Bool(text == "true"),
+                _ => Value::String(text),
+            });
+            return (if is_boolean { "BOOL" } else { "VALUE" }, parser.into());
+        }
+        let (value_name, parse) = scalar_parser(schema);
+        // `create` has nothing to clear, and an object can be named `none`.
+        let none = none.filter(|none| !(create && none.is_null() && value_name == "NAME"));
+        let parser = move |text: &str| match &none {
+            Some(none) if text == NONE => Ok(none.clone()),
+            _ => parse(schema, text),
+        };
+        (value_name, parser.into())
+    }
+
+    /// Returns the field's new value, or `None` if the flag was not given. Reads the file of a secret.
+    pub fn value(&self, matches: &ArgMatches) -> Result<Option<Value>, CliError> {
+        let mut values: Vec<Value> = if is_secret(self.field) {
+            let files = matches.get_many::<PathBuf>(&self.id).into_iter().flatten();
+            let secrets = files.map(|file| input::secret_file(file).map(Value::from));
+            secrets.collect::<Result<_, _>>()?
+        } else {
+            let values = matches.get_many::<Value>(&self.id).into_iter().flatten();
+            values.cloned().collect()
+        };
+        Ok(if self.is_list() {
+            parse::list(values)
+        } else {
+            values.pop()
+        })
+    }
+}
+
+/// Parses an argument (the second parameter) for a schema (the first).
+type ScalarParser = fn(&Value, &str) -> Result<Value, ValueError>;
+
+fn scalar_parser(schema: &Value) -> (&'static str, ScalarParser) {
+    let unchecked: ScalarParser = |_, text| Ok(text.into());
+    match (schema["format"].as_str(), schema["type"].as_str()) {
+        (Some("duration"), _) => ("DURATION", normalized::<TimeSpan>),
+        (Some("size"), _) => ("SIZE", normalized::<ByteSize>),
+        (Some("ip"), _) => ("ADDRESS", normalized::<IpAddr>),
+        (Some("date-time"), _) => ("TIME", |_, text| parse::timestamp(text)),
+        (Some("network"), _) => ("NETWORK", unchecked),
+        (Some("path"), _) => ("PATH", unchecked),
+        (format, _) if format == Some("name") || schema["x-ref"].is_string() => {
+            ("NAME", |_, text| parse::name(text).map(Value::from))
+        }
+        (_, Some("integer")) => ("NUMBER", integer),
+        (_, Some("number")) => ("NUMBER", |_, text| {
+            text.parse().map(Value::Number).map_err(ValueError::invalid)
+        }),
+        _ => ("TEXT", unchecked),
+    }
+}
+
+fn normalized<T>(_schema: &Value, text: &str) -> Result<Value, ValueError>
+where
+    T: std::str::FromStr<Err: Into<Box<dyn std::error::Error + Send + Sync>>> + ToString,
+{
+    Ok(text.parse::<T>().map_err(ValueError::invalid)?.to_string().into())
+}
+
+/// Checks the range of a port. Of other integers it checks only the type, and leaves their limits to the server.
+fn integer(schema: &Value, text: &str) -> Result<Value, ValueError> {
+    let value: i128 = text.parse().map_err(|_| ValueError::Expected("a whole number"))?;
+    let (min, max) = match schema["format"].as_str() {
+        Some("uint16") => (schema["minimum"].as_u64().unwrap_or(0).into(), u16::MAX.into()),
+        Some("uint32") => (0, u32::MAX.into()),
+        Some("uint64") => (0, u64::MAX.into()),
+        _ => (i64::MIN.into(), i64::MAX.into()),
+    };
+    let number = Number::from_i128(value).filter(|_| (min..=max).contains(&value));
+    number
+        .map(Value::Number)
+        .ok_or(ValueError::OutOfRange { value, min, max })
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::sync::LazyLock;
+
+    use clap::Command;
+    use serde_json::json;
+
+    use super::*;
+    use crate::cli::resource::{Fields, put};
+
+    static SCHEMA: LazyLock<Value> = LazyLock::new(|| {
+        let text = json!({ "type": "string" });
+        let inner = json!({
+            "min_length": { "type": "integer" },
+            "renamed": { "type": "string", "x-flag": "other", "x-flag-alias": "old" },
+        });
+        let properties = json!({
+            "port": { "type": "integer", "format": "uint16", "minimum": 1, "description": "The TCP\nport.\n\nMore." },
+            "limit": { "type": "integer", "format": "uint64", "x-optional": true },
+            "active": { "type": "boolean", "default": true },
+            "mode": { "type": "string", "enum": ["fast", "none"], "x-optional": true },
+            "idle": { "type": "string", "format": "duration" },
+            "reserve": { "type": "string", "format": "size" },
+            "until": { "type": "string", "format": "date-time", "x-optional": true },
+            "banner": text,
+            "authorities": { "type": "array", "items": { "type": "string", "x-ref": "authority" } },
+            "addresses": { "type": "array", "items": { "type": "string", "format": "ip" }, "x-comma": true },
+            "peer": { "anyOf": [{ "type": "object" }, text] },
+            "api_key": { "type": "string", "x-secret": true },
+            "rules": { "type": "object", "x-flag-prefix": "rule", "required": ["renamed"], "properties": inner },
+            "created": { "type": "string", "readOnly": true },
+            "hidden": { "type": "object", "x-flag": false, "properties": { "inside": text } },
+            "mounts": { "type": "array", "items": { "type": "object", "properties": { "path": text } } },
+            "nodes": { "type": "object", "additionalProperties": text },
+        });
+        json!({ "type": "object", "required": ["port"], "properties": properties })
+    });
+    static FLAGS: LazyLock<Vec<Flag>> = LazyLock::new(|| derive(&SCHEMA));
+
+    fn command(create: bool) -> Command {
+        let args = FLAGS.iter().map(|flag| flag.arg(create));
+        Command::new("test").no_binary_name(true).args(args)
+    }
+
+    fn patch(line: &str) -> Result<Value, clap::Error> {
+        let matches = command(false).try_get_matches_from(line.split(' '))?;
+        let mut fields = Fields::new();
+        for flag in FLAGS.iter() {
+            put(&mut fields, flag.path(), flag.value(&matches).unwrap());
+        }
+        Ok(fields.into())
+    }
+
+    #[test]
+    fn flags_set_their_fields() {
+        for (line, expected) in [
+            ("--port 22 --active false", json!({ "port": 22, "active": false })),
+            ("--limit none --until none", json!({ "limit": null, "until": null })),
+            ("--banner none --mode none", json!({ "banner": "none", "mode": "none" })),
+            ("--idle 900s --reserve 2G", json!({ "idle": "15m", "reserve": "2GiB" })),
+            ("--authority a --authority b", json!({ "authorities": ["a", "b"] })),
+            ("--address ::1,10.0.0.1", json!({ "addresses": ["::1", "10.0.0.1"] })),
+            ("--address none", json!({ "addresses": [] })),
+            ("--peer a,b", json!({ "peer": "a,b" })),
+            (
+                "--rule-min-length 3 --other x",
+                json!({ "rules": { "min_length": 3, "renamed": "x" } }),
+            ),
+            ("--old x", json!({ "rules": { "renamed": "x" } })),
+        ] {
+            assert_eq!(patch(line).unwrap(), expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn invalid_values_and_fields_without_a_flag_are_rejected() {
+        use clap::error::ErrorKind::{InvalidValue, UnknownArgument, ValueValidation};
+        let check = |kind, flag: &str, values: &[&str]| {
+            for value in values {
+                let line = format!("--{flag}={value}");
+                assert_eq!(patch(&line).unwrap_err().kind(), kind, "{line}");
+            }
+        };
+        check(ValueValidation, "port", &["0", "65536", "none", "x"]);
+        check(ValueValidation, "limit", &["-1", "18446744073709551616"]);
+        check(ValueValidation, "idle", &["", "1", "h", "1w", "-1h", "1.5h"]);
+        check(
+            ValueValidation,
+            "idle",
+            &["99999999999999999999h", "18446744073709551615d"],
+        );
+        check(ValueValidation, "reserve", &["K", "1KK", "-1", "99999999T"]);
+        check(ValueValidation, "until", &["soon"]);
+        check(ValueValidation, "authority", &["a/b"]);
+        check(ValueValidation, "address", &["localhost"]);
+        check(InvalidValue, "active", &["yes", "none"]);
+        check(InvalidValue, "mode", &["slow"]);
+        for flag in ["api-key", "created", "inside", "mount", "path", "nodes"] {
+            check(UnknownArgument, flag, &["x"]);
+        }
+    }
+
+    #[test]
+    fn only_create_requires_fields_and_shows_defaults() {
+        assert!(command(true).try_get_matches_from(["--limit", "1"]).is_err());
+        assert!(command(true).try_get_matches_from(["--port", "1"]).is_ok());
+        let help = |long: &str, create| FLAGS.iter().find(|flag| flag.long == long).unwrap().help(create);
+        assert_eq!(help("port", true), "The TCP port");
+        assert_eq!(help("active", true), "true or false [default: true]");
+        assert_eq!(help("active", false), "true or false");
+    }
+
+    #[test]
+    fn a_secret_is_read_from_a_file() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (content, secret) in [("s3cret\r\n", "s3cret"), ("line 1\nline 2\n", "line 1\nline 2\n")] {
+            std::fs::write(file.path(), content).unwrap();
+            let fields = patch(&format!("--api-key-file {}", file.path().display())).unwrap();
+            assert_eq!(fields, json!({ "api_key": secret }));
+        }
+    }
+}

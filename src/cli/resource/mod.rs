@@ -1,0 +1,278 @@
+//! The commands of every resource kind, built at run time from the registry and the kind's JSON Schema.
+//!
+//! Each kind has `list`, `show`, `create`, `set` and `delete`, and also `enable` and `disable` if it has an `enabled`
+//! field. A singleton has only `show` and `set`. A kind can add to these through an [`Extension`].
+
+pub mod edit;
+mod extension;
+mod flags;
+pub mod read;
+
+use clap::error::ErrorKind;
+use clap::{ArgMatches, Args, Command, FromArgMatches, Subcommand};
+use serde_json::{Map, Value};
+
+use self::edit::{ChangeArgs, WriteArgs};
+pub use self::extension::{CustomFlags, CustomVerbs, Extension, ToPatch};
+use self::read::{ListArgs, ReadArgs};
+use super::error::CliError;
+use super::output::{self, Column};
+use super::{Context, Run, kinds, parse};
+use crate::admin::dto::input_schema;
+use crate::catalog::Kind;
+
+/// Fields of a spec, as a JSON merge patch (RFC 7396).
+pub type Fields = Map<String, Value>;
+
+/// The object that a command acts on.
+#[derive(Debug, Args)]
+pub struct NameArg {
+    // `describe_names` adds the help text, which depends on the kind.
+    #[arg(value_parser = parse::name)]
+    pub name: String,
+}
+
+/// The objects that a command changes in one transaction.
+#[derive(Debug, Args)]
+struct NamesArg {
+    /// One or more names; either all objects are changed or none
+    #[arg(required = true, value_name = "NAME", value_parser = parse::name)]
+    names: Vec<String>,
+}
+
+/// A parsed `argosy KIND VERB ...` command.
+#[derive(Debug)]
+pub struct ResourceCommand {
+    kind: Kind,
+    matches: ArgMatches,
+}
+
+impl Subcommand for ResourceCommand {
+    fn augment_subcommands(command: Command) -> Command {
+        // Deferred, so that an invocation builds the schema and flags of one kind at most.
+        let group = |kind: Kind| Command::new(kind.as_str()).about(kind.info().summary).defer(add_verbs);
+        command.subcommands(Kind::ALL.map(group))
+    }
+
+    fn augment_subcommands_for_update(command: Command) -> Command {
+        Self::augment_subcommands(command)
+    }
+
+    fn has_subcommand(name: &str) -> bool {
+        Kind::parse(name).is_some()
+    }
+}
+
+impl FromArgMatches for ResourceCommand {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let parsed = matches.subcommand().and_then(|(name, matches)| {
+            let (kind, matches) = (Kind::parse(name)?, matches.clone());
+            Some(Self { kind, matches })
+        });
+        parsed.ok_or_else(|| clap::Error::new(ErrorKind::InvalidSubcommand))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+/// Adds the verbs to the command group of a kind.
+///
+/// `about` is always set last, because clap's `augment_*` functions overwrite it with their type's doc comment.
+fn add_verbs(group: Command) -> Command {
+    const SET: &str = "Change the given fields; a repeatable option replaces its whole list";
+    let Some(kind) = Kind::parse(group.get_name()) else {
+        return group;
+    };
+    let (info, extension) = (kind.info(), kinds::extension(kind));
+    let (noun, plural) = (prose(info.name), prose(info.plural));
+    let vowel = noun.to_lowercase().starts_with(['a', 'e', 'i', 'o', 'u']);
+    let one = format!("{} {noun}", if vowel { "an" } else { "a" });
+    let named = |verb: &'static str| match info.singleton {
+        Some(_) => Command::new(verb),
+        None => NameArg::augment_args(Command::new(verb)),
+    };
+    let show = ReadArgs::augment_args(named("show"));
+    let set = WriteArgs::augment_args(extension.set.add_to(named("set"), kind, false)).about(SET);
+    let mut verbs = Vec::new();
+    if info.singleton.is_some() {
+        verbs.extend([show.about(format!("Show the {plural}")), set]);
+    } else {
+        let create = ChangeArgs::augment_args(extension.create.add_to(named("create"), kind, true));
+        let create = create.alias("add").after_help(info.example);
+        verbs.extend([
+            ListArgs::augment_args(Command::new("list")).about(format!("List {plural}")),
+            show.about(format!("Show {one}")),
+            create.about(format!("Create {one}")),
+            set,
+        ]);
+        if input_schema(kind)["properties"]["enabled"]["type"] == "boolean" {
+            for (verb, about) in [("enable", "Enable"), ("disable", "Disable")] {
+                let command = WriteArgs::augment_args(NamesArg::augment_args(Command::new(verb)));
+                verbs.push(command.about(format!("{about} one or more {plural}")));
+            }
+        }
+        let delete = WriteArgs::augment_args(named("delete")).alias("remove");
+        verbs.push(delete.about(format!("Delete {one}")));
+    }
+    let group = (extension.verbs.add_to)(group.subcommands(verbs));
+    describe_names(group, &noun)
+        .about(info.summary)
+        .subcommand_required(true)
+        .arg_required_else_help(true)
+}
+
+/// Sets the help text of every [`NameArg`] in `command` and its subcommands.
+fn describe_names(command: Command, noun: &str) -> Command {
+    command
+        .mut_args(|arg| match arg.get_id() == "name" && arg.is_positional() {
+            true => arg.help(format!("Name of the {noun}")),
+            false => arg,
+        })
+        .mut_subcommands(|subcommand| describe_names(subcommand, noun))
+}
+
+impl Run for ResourceCommand {
+    async fn run(self, context: &Context) -> Result<(), CliError> {
+        let (kind, info, extension) = (self.kind, self.kind.info(), kinds::extension(self.kind));
+        let Some((verb, matches)) = self.matches.subcommand() else {
+            return Err(CliError::usage("a subcommand is required"));
+        };
+        let name = || match info.singleton {
+            Some(name) => Ok(name.to_owned()),
+            None => args(matches).map(|NameArg { name }| name),
+        };
+        match verb {
+            "list" => list(context, kind, &args(matches)?).await,
+            "show" => read::show(context, kind, &name()?, args(matches)?).await,
+            "create" => {
+                let name = name()?;
+                let label = label(kind, &name);
+                let mut spec = extension.create.read(matches, kind, &label)?;
+                (extension.complete)(context, &mut spec).await?;
+                let answer = edit::create(context, kind, &name, spec.into(), &args(matches)?).await?;
+                edit::done(context, &format!("{label} is made"), &answer)
+            }
+            "set" => {
+                let name = name()?;
+                let fields = extension.set.read(matches, kind, &label(kind, &name))?;
+                let outcome = info.singleton.map_or("is changed", |_| "are changed");
+                patch(context, kind, &name, fields, &args(matches)?, outcome).await
+            }
+            "enable" | "disable" => {
+                let NamesArg { names } = args(matches)?;
+                set_enabled(context, kind, &names, &args(matches)?, verb == "enable").await
+            }
+            "delete" => {
+                let name = name()?;
+                let answer = edit::delete(context, kind, &name, &args(matches)?).await?;
+                edit::done(context, &format!("{} is deleted", label(kind, &name)), &answer)
+            }
+            _ => (extension.verbs.run)(context, &self.matches).await,
+        }
+    }
+}
+
+/// Extracts typed arguments from a parsed command line.
+fn args<A: FromArgMatches>(matches: &ArgMatches) -> Result<A, CliError> {
+    A::from_arg_matches(matches).map_err(|error| CliError::usage("invalid arguments").because(error))
+}
+
+async fn set_enabled(
+    context: &Context,
+    kind: Kind,
+    names: &[String],
+    write: &WriteArgs,
+    enabled: bool,
+) -> Result<(), CliError> {
+    let state = if enabled { "enabled" } else { "disabled" };
+    if let [name] = names {
+        let fields = Fields::from_iter([("enabled".to_owned(), enabled.into())]);
+        return patch(context, kind, name, fields, write, &format!("is {state}")).await;
+    }
+    let change = |_: &str, spec: &mut Value| {
+        spec["enabled"] = enabled.into();
+        Ok(())
+    };
+    let answer = edit::modify(context, kind, names, write, change).await?;
+    let plural = prose(kind.info().plural);
+    edit::done(context, &format!("{} {plural} are {state}", names.len()), &answer)
+}
+
+/// Prints the objects of a kind that match `filter`.
+pub async fn list(context: &Context, kind: Kind, filter: &ListArgs) -> Result<(), CliError> {
+    let objects = read::all(context, kind, filter).await?;
+    let mut rows = objects.clone();
+    rows.iter_mut().for_each(kinds::extension(kind).row);
+    output::rows(context.format, kind.info().columns, &rows, &Value::Array(objects))
+}
+
+/// Merges `fields` into an object's spec, then prints the object's label followed by `outcome`.
+pub async fn patch(
+    context: &Context,
+    kind: Kind,
+    name: &str,
+    fields: Fields,
+    write: &WriteArgs,
+    outcome: &str,
+) -> Result<(), CliError> {
+    let answer = edit::patch(context, kind, name, fields.into(), write).await?;
+    edit::done(context, &format!("{} {outcome}", label(kind, name)), &answer)
+}
+
+/// Reads an object's spec, applies `change` and writes it back, then prints the object's label followed by `outcome`.
+pub async fn modify(
+    context: &Context,
+    kind: Kind,
+    name: &str,
+    write: &WriteArgs,
+    outcome: &str,
+    mut change: impl FnMut(&mut Value) -> Result<(), CliError>,
+) -> Result<(), CliError> {
+    let answer = edit::modify(context, kind, &[name.to_owned()], write, |_, spec| change(spec)).await?;
+    edit::done(context, &format!("{} {outcome}", label(kind, name)), &answer)
+}
+
+/// Prints a list inside one object; `rows` extracts it from the spec.
+pub async fn list_of(
+    context: &Context,
+    kind: Kind,
+    name: &str,
+    columns: &[Column],
+    rows: impl FnOnce(&Value) -> Vec<Value>,
+) -> Result<(), CliError> {
+    let object = read::get(context, kind, name).await?.body;
+    let rows = rows(&object["spec"]);
+    output::rows(context.format, columns, &rows, &Value::Array(rows.clone()))
+}
+
+/// Returns how messages refer to an object: ``host key `main` ``, or `the settings`.
+pub fn label(kind: Kind, name: &str) -> String {
+    let info = kind.info();
+    match info.singleton {
+        Some(_) => format!("the {}", prose(info.plural)),
+        None => format!("{} `{name}`", prose(info.name)),
+    }
+}
+
+/// Turns a kind's name into words: `api-token` becomes `API token`.
+fn prose(name: &str) -> String {
+    name.replace("api-", "API-").replace('-', " ")
+}
+
+/// Sets the field at the dotted `path` if there is a value, creating the objects above it.
+pub fn put<T: Into<Value>>(fields: &mut Fields, path: &str, value: Option<T>) {
+    let Some(value) = value else { return };
+    match path.split_once('.') {
+        None => {
+            fields.insert(path.to_owned(), value.into());
+        }
+        Some((first, rest)) => {
+            if let Value::Object(inner) = fields.entry(first).or_insert_with(|| Fields::new().into()) {
+                put(inner, rest, Some(value));
+            }
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! The commands and flags that are derived for the registered resource kinds.
+
+use std::collections::BTreeSet;
+
+use super::*;
+use crate::catalog::Kind;
+
+fn group(kind: Kind) -> clap::Command {
+    let mut group = Cli::command();
+    group.build();
+    group.find_subcommand(kind.as_str()).unwrap().clone()
+}
+
+/// Returns the names and aliases of a command's flags.
+fn flags(command: &clap::Command) -> Vec<&str> {
+    let args = command.get_arguments();
+    args.flat_map(|arg| {
+        arg.get_long()
+            .into_iter()
+            .chain(arg.get_all_aliases().unwrap_or_default())
+    })
+    .collect()
+}
+
+#[test]
+fn every_kind_has_its_verbs_and_no_two_flags_collide() {
+    for kind in Kind::ALL {
+        let group = group(kind);
+        for verb in ["list", "show", "create", "set", "delete"] {
+            let expected = kind.info().singleton.is_none() || ["show", "set"].contains(&verb);
+            assert_eq!(group.find_subcommand(verb).is_some(), expected, "{kind:?} {verb}");
+        }
+        for verb in group.get_subcommands() {
+            let mut seen = BTreeSet::new();
+            for flag in flags(verb) {
+                assert!(seen.insert(flag), "{kind:?} {verb} has --{flag} twice");
+            }
+            for arg in verb.get_arguments() {
+                let help = arg.get_help().map(ToString::to_string).unwrap_or_default();
+                assert!(!help.is_empty(), "{kind:?} {verb} {} has no help", arg.get_id());
+            }
+        }
+    }
+}
+
+#[test]
+fn only_kinds_with_an_enabled_field_can_be_disabled() {
+    for (kind, expected) in [(Kind::Account, true), (Kind::Service, true), (Kind::Storage, false)] {
+        assert_eq!(group(kind).find_subcommand("disable").is_some(), expected, "{kind:?}");
+    }
+}
+
+#[test]
+fn an_invocation_builds_only_the_commands_of_the_named_kind() {
+    let mut root = Cli::command();
+    root.try_get_matches_from_mut(["argosy", "role", "list"]).unwrap();
+    assert!(root.find_subcommand("role").unwrap().has_subcommands());
+    assert!(!root.find_subcommand("service").unwrap().has_subcommands());
+}
+
+/// Scripts depend on these names, so renaming a field must not change them unnoticed.
+#[test]
+fn published_flags_keep_their_names() {
+    let restrictions = "max-upload-size files-allowed files-denied hours session-upload-rate session-download-rate \
+                        upload-rate download-rate";
+    let account = "home-storage home-folder password password-stdin key-file allowed-network max-sessions expires-at \
+                   expires required-auth password-must-change group role principal locked-credential";
+    let service = "kind port host-key address reset-address banner max-sessions max-unauthenticated \
+                   max-unauthenticated-per-address login-grace max-login-attempts idle keepalive max-connections \
+                   max-connections-per-address drain allowed-network proxy-network account group user-authority \
+                   ssh-policy key-exchange cipher mac host-key-algorithm signature-algorithm legacy-dsa rekey-size \
+                   rekey-interval certificate tls-min-version tls-min tls-max-version tls-max cipher-suite tls-group \
+                   client-certificates tls-authority trust passive-ports passive-address passive-network active \
+                   data-peer require-tls-control require-tls-data allow-missing-close-notify data-idle minimum-rate \
+                   file-manager file-api webdav redirect-port hsts header-timeout body-idle max-body-size web-session \
+                   portal-name";
+    let settings = "login-delay max-login-delay failure-window max-staged-age max-staleness max-inactivity \
+                    password-min-length password-min-entropy password-max-age password-history-count \
+                    max-failures-per-address max-failures-per-account ban-duration throttle-allow";
+    let authority = "kind key-file certificate-file crl-file revocation-url revocation-interval allow-stale-crl";
+    let storage = "root durability keep-partial-uploads reserve case-insensitive";
+    for (kind, expected) in [
+        (Kind::Account, account),
+        (Kind::Account, restrictions),
+        (Kind::Administrator, "role password password-stdin"),
+        (Kind::ApiToken, "administrator expires-at expires"),
+        (Kind::Authority, authority),
+        (Kind::Ban, "network account until reason"),
+        (Kind::Group, "description role group"),
+        (Kind::HostKey, "algorithm private-file"),
+        (Kind::Role, "description role"),
+        (Kind::Service, service),
+        (Kind::Service, restrictions),
+        (Kind::Settings, settings),
+        (Kind::Storage, storage),
+    ] {
+        let group = group(kind);
+        let verb = group.find_subcommand("create").or(group.find_subcommand("set"));
+        let found = flags(verb.unwrap());
+        let missing: Vec<_> = expected.split(' ').filter(|flag| !found.contains(flag)).collect();
+        assert!(missing.is_empty(), "{kind:?} lacks {missing:?}; it has {found:?}");
+    }
+}
