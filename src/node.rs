@@ -22,8 +22,9 @@ mod reseal;
 mod revocations;
 mod seen;
 mod staged;
+pub mod supervisor;
+pub(crate) mod workers;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -31,12 +32,14 @@ use argosy_cluster::{Cluster, Passphrase, StartOptions};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+use self::supervisor::{RestartPolicy, StopSignal, Supervisor, WorkerKind, until_stopped};
 use crate::admin::peers::{Enforcement, EnforcementReport, Peers};
 use crate::admin::{AdminApi, AdminParts, NodeHealth, Readiness};
 use crate::auth::Authenticator;
 use crate::catalog::{AgeSource, Catalog, ViewSource};
 use crate::clock::Clock;
 use crate::config::NodeConfig;
+use crate::events::metrics::Metrics;
 use crate::events::{Event, Journal};
 use crate::listener::tls::SharedSecret;
 use crate::listener::{Banned, Counts, Surroundings};
@@ -51,6 +54,28 @@ use crate::reconcile::{Enforced, Reconciler};
 use crate::session::{CloseReason, Registry};
 use crate::vfs::Vfs;
 
+/// A failure to start a node.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum StartError {
+    #[error("{}", chain(.0.as_ref()))]
+    Journal(#[source] Box<dyn std::error::Error + Send + Sync>),
+    #[error(transparent)]
+    Cluster(#[from] argosy_cluster::NodeError),
+    #[error(transparent)]
+    Authenticator(#[from] crate::auth::AuthenticatorError),
+    #[error("{0}")]
+    AdminSocket(#[source] std::io::Error),
+    #[error(transparent)]
+    AdminName(#[from] crate::ids::NameError),
+    #[error("the admin port {address} cannot be opened: {error}; see `admin_address` in argosy.toml")]
+    AdminPort {
+        address: std::net::SocketAddr,
+        #[source]
+        error: std::io::Error,
+    },
+}
+
 /// A running node.
 pub struct Node {
     cluster: Cluster<Catalog>,
@@ -60,19 +85,24 @@ pub struct Node {
     stop: watch::Sender<bool>,
     reconciler: JoinHandle<()>,
     tasks: Vec<JoinHandle<()>>,
+    /// Stops the workers that serve draining connections when the node is dropped.
+    _alive: watch::Sender<bool>,
 }
 
 impl Node {
     /// Starts everything, in this order: journal, cluster (state recovered from disk), files, reconciler (which opens
     /// the ports once there is something to serve), admin API. `passphrase` opens the node's key file, if it is sealed.
-    pub async fn start(config: NodeConfig, passphrase: Option<Passphrase>) -> Result<Self, String> {
+    pub async fn start(config: NodeConfig, passphrase: Option<Passphrase>) -> Result<Self, StartError> {
         let clocks = clocks::Clocks::system();
         let clock = clocks.of_cluster.clone();
-        let journal = Journal::open(&config.events_folder(), &config.name, clocks.machine.clone())
-            .map_err(|error| chain(&error))?;
+        let metrics = Metrics::default();
+        let journal =
+            Journal::open_with_metrics(&config.events_folder(), &config.name, clocks.machine.clone(), &metrics)
+                .map_err(|error| StartError::Journal(error.into()))?;
         let registry = Arc::new(Registry::default());
         let (enforced, enforced_now) = watch::channel(Enforced::default());
-        let enforcement = enforcement(enforced_now.clone(), clocks.clone());
+        let supervisor = Supervisor::new(RestartPolicy::default(), &metrics);
+        let enforcement = enforcement(enforced_now.clone(), clocks.clone(), supervisor.clone());
 
         let options = StartOptions {
             passphrase,
@@ -81,9 +111,7 @@ impl Node {
         let desk = bans::Desk::new(clock.clone(), config.name.clone());
         let peers = Peers::new(registry.clone(), enforcement.clone());
         let peers = bans::NodePeers::new(peers, desk.clone(), journal.clone(), clocks.machine.clone());
-        let cluster = Cluster::<Catalog>::start(options, peers)
-            .await
-            .map_err(|error| chain(&error))?;
+        let cluster = Cluster::<Catalog>::start(options, peers).await?;
         desk.open(cluster.clone());
         registry.places().led(Arc::new(places::PlacesLeader(cluster.clone())));
         if let Some(advice) = address::unknown(config.peer_address, &cluster.status()) {
@@ -96,7 +124,7 @@ impl Node {
 
         let vfs = Vfs::new(view.clone(), clock.clone(), journal.clone(), cluster.id().0);
         let leader = Arc::new(bans::DeskLeader(desk));
-        let authenticator = Authenticator::led(view.clone(), clock.clone(), leader).map_err(|error| chain(&error))?;
+        let authenticator = Authenticator::led(view.clone(), clock.clone(), leader)?;
         authenticator.change_accounts_through(Arc::new(own_changes::OwnChanges {
             cluster: cluster.clone(),
             clock: clock.clone(),
@@ -108,11 +136,10 @@ impl Node {
         };
         vfs.refuse_when_older(confirmed.clone());
         authenticator.refuse_when_older(confirmed);
-        let connections = Arc::new(Counts::default());
         let banned = banned(&view, &clock);
         let surroundings = Surroundings {
             journal: journal.clone(),
-            counts: connections.clone(),
+            counts: Arc::new(Counts::new(&metrics)),
             banned: banned.clone(),
         };
         let holdings = Arc::new(holdings::Holdings {
@@ -137,7 +164,15 @@ impl Node {
                 cluster: cluster.clone(),
             }),
         };
-        let opener = open_port::PortOpener::new(node, surroundings.clone());
+        let (alive, until_dropped) = watch::channel(false);
+        let sweeper = Arc::new(protocols::http::Sweeper::default());
+        let opener = open_port::PortOpener::new(node, surroundings.clone(), sweeper.clone());
+        supervisor.spawn(
+            "http-sessions",
+            WorkerKind::Housekeeping,
+            until_dropped.clone(),
+            move |stop| until_stopped(stop, sweeper.clone().run()),
+        );
 
         let (stop, stopped) = watch::channel(false);
         let reconciler = Reconciler {
@@ -160,24 +195,13 @@ impl Node {
             expiries: Expiries::new(journal.clone(), clock.clone()),
             enforced,
         };
-        let reconciler = tokio::spawn({
-            let (cluster, vfs, mut stopped) = (cluster.clone(), vfs.clone(), stopped.clone());
-            let clocks = clocks.clone();
-            async move {
-                let begun = async {
-                    first_state::wait(&cluster).await;
-                    // Nobody is let in, and nothing changed, by a clock that the others know to be wrong.
-                    clocks.look(&cluster).await;
-                };
-                tokio::select! {
-                    () = begun => {}
-                    _ = stopped.wait_for(|stop| *stop) => {}
-                }
-                staged::clean_at_start(&vfs).await;
-                reconciler.run(stopped).await;
-            }
-        });
+        let prepare = {
+            let (cluster, vfs, clocks) = (cluster.clone(), vfs.clone(), clocks.clone());
+            move |stop| prepare_services(cluster.clone(), vfs.clone(), clocks.clone(), stop)
+        };
+        let reconciler = workers::start_reconcilers(&supervisor, reconciler, prepare, stopped.clone());
 
+        export_state(&metrics, &cluster, &registry, &vfs, &enforced_now, &clocks);
         let notice = Arc::new(notice::Notice::new(config.shutdown_delay));
         let admin = AdminApi::new(AdminParts {
             cluster: Arc::new(cluster.clone()),
@@ -185,35 +209,25 @@ impl Node {
             journal: journal.clone(),
             clock: clock.clone(),
             node: config.name.clone(),
-            health: notice.told_in(health(
-                &cluster,
-                &registry,
-                (&journal, &vfs),
-                &enforced_now,
-                &connections,
-                (&clocks, config.name.as_str()),
-            )),
+            health: notice.told_in(health(&cluster, &enforced_now, &config.name, &supervisor, metrics)),
             banned,
         });
-        let mut tasks = admin_ports::open(&admin, &cluster, &config, surroundings, &stopped)?;
-        tasks.push(tokio::spawn(clocks.clone().run(cluster.clone(), stopped.clone())));
-        let telling = places::tell(cluster.clone(), registry.clone(), stopped.clone());
-        tasks.push(tokio::spawn(telling));
-        let (members, used) = (cluster.clone(), registry.clone());
-        let seeing = seen::run(members, used, clock.clone(), config.name.clone(), stopped.clone());
-        tasks.push(tokio::spawn(seeing));
-        let resealing = reseal::run(cluster.clone(), clock.clone(), config.name.clone(), stopped.clone());
-        tasks.push(tokio::spawn(resealing));
-        let revocations = revocations::Revocations::new(cluster.clone(), clock.clone(), journal.clone(), &config.name);
-        tasks.push(tokio::spawn(revocations.run(stopped.clone())));
-        let recording = happenings::record(cluster.clone(), journal.clone(), enforced_now, stopped.clone());
-        tasks.push(tokio::spawn(recording));
-        let forgetting = holdings::forget_ended(cluster.clone(), clock.clone(), config.name.clone(), stopped.clone());
-        tasks.push(tokio::spawn(forgetting));
-        tasks.push(tokio::spawn(holdings::tell_ended(holdings, stopped.clone())));
-        let ended = bans::remove_ended(cluster.clone(), clock, config.name.clone(), stopped.clone());
-        tasks.push(tokio::spawn(ended));
-        tasks.push(tokio::spawn(staged::clean(vfs, cluster.clone(), clocks, stopped)));
+        let follower = admin.follower.clone();
+        supervisor.spawn("watch-follower", WorkerKind::Housekeeping, until_dropped, move |stop| {
+            until_stopped(stop, follower.clone().run())
+        });
+        let mut tasks = admin_ports::open(&admin, &cluster, &config, surroundings, &supervisor, &stopped)?;
+        let context = workers::WorkerContext {
+            cluster: cluster.clone(),
+            node: config.name.clone(),
+            clocks,
+            journal: journal.clone(),
+            registry: registry.clone(),
+            vfs,
+            holdings,
+            enforced: enforced_now,
+        };
+        tasks.extend(workers::start_housekeeping(&supervisor, context, stopped));
 
         journal.record(Event::NodeStarted {
             version: env!("CARGO_PKG_VERSION"),
@@ -227,6 +241,7 @@ impl Node {
             stop,
             reconciler,
             tasks,
+            _alive: alive,
         })
     }
 
@@ -282,6 +297,17 @@ impl Node {
     }
 }
 
+/// Does what must happen before the first port opens.
+async fn prepare_services(cluster: Cluster<Catalog>, vfs: Vfs, clocks: clocks::Clocks, stop: StopSignal) {
+    let synchronize = async {
+        first_state::wait(&cluster).await;
+        // Do not authenticate clients or make changes with a clock that the other nodes know to be wrong.
+        clocks.look(&cluster).await;
+    };
+    until_stopped(stop, synchronize).await;
+    staged::clean_at_start(&vfs).await;
+}
+
 /// Whom the listeners turn away.
 fn banned(view: &ViewSource, clock: &Clock) -> Banned {
     let (view, clock) = (view.clone(), clock.clone());
@@ -295,7 +321,7 @@ fn banned(view: &ViewSource, clock: &Clock) -> Banned {
 }
 
 /// What other members are told of the reconciler's work.
-fn enforcement(enforced: watch::Receiver<Enforced>, clocks: clocks::Clocks) -> Enforcement {
+fn enforcement(enforced: watch::Receiver<Enforced>, clocks: clocks::Clocks, supervisor: Supervisor) -> Enforcement {
     Arc::new(move || {
         let now = enforced.borrow();
         let failures = now
@@ -306,7 +332,7 @@ fn enforcement(enforced: watch::Receiver<Enforced>, clocks: clocks::Clocks) -> E
         EnforcementReport {
             revision: now.revision,
             failures,
-            advice: clocks.advice(),
+            advice: clocks.advice().into_iter().chain(supervisor.failures()).collect(),
         }
     })
 }
@@ -327,12 +353,7 @@ fn unseal(cluster: &Cluster<Catalog>) -> crate::reconcile::host_keys::Unseal {
     let cluster = cluster.clone();
     Arc::new(move |context, sealed| {
         let cluster = cluster.clone();
-        Box::pin(async move {
-            cluster
-                .unseal(&context, &sealed)
-                .await
-                .map_err(|error| error.to_string())
-        })
+        Box::pin(async move { cluster.unseal(&context, &sealed).await })
     })
 }
 
@@ -345,58 +366,50 @@ fn shared_secret(cluster: &Cluster<Catalog>) -> SharedSecret {
 /// What this node tells balancers and scrapers.
 fn health(
     cluster: &Cluster<Catalog>,
-    registry: &Arc<Registry>,
-    (journal, vfs): (&Journal, &Vfs),
     enforced: &watch::Receiver<Enforced>,
-    connections: &Arc<Counts>,
-    (clocks, node): (&clocks::Clocks, &str),
+    node: &str,
+    supervisor: &Supervisor,
+    metrics: Metrics,
 ) -> NodeHealth {
     let ready = {
         let (enforced, cluster, node) = (enforced.clone(), cluster.clone(), node.to_owned());
+        let supervisor = supervisor.clone();
         move || {
             let mut reasons: Vec<_> = cluster.status().standing.not_ready.into_iter().collect();
             let (view, enforced) = (cluster.view(), enforced.borrow());
             reasons.extend(ready::reasons(&view, &enforced, &node, || cluster.confirmed_age()));
+            reasons.extend(supervisor.not_ready_reasons());
             Readiness { reasons }
         }
     };
-    let metrics = {
-        let (cluster, registry, journal) = (cluster.clone(), registry.clone(), journal.clone());
-        let (enforced, connections, clocks) = (enforced.clone(), connections.clone(), clocks.clone());
-        let vfs = vfs.clone();
-        move || {
-            let mut sessions: BTreeMap<&'static str, u64> = BTreeMap::from([("sftp", 0)]);
-            for session in registry.list() {
-                *sessions.entry(session.protocol()).or_default() += 1;
-            }
-            let sessions: Vec<_> = sessions.into_iter().collect();
-            let enforced = enforced.borrow().clone();
-            let view = cluster.view();
-            let bans = bans::in_force(&view, clocks.of_cluster.now());
-            let (certificates, crls) = (ends::certificates(&view), ends::crls(&view));
-            let unhealthy = vfs.unhealthy_storages();
-            let storages = view
-                .storages
-                .keys()
-                .map(|name| (name.clone(), unhealthy.contains(name)));
-            let storages: Vec<_> = storages.collect();
-            metrics::render(&metrics::Scrape {
-                cluster: &cluster.status(),
-                enforced: enforced.revision,
-                enforcement_failures: enforced.failures.len() as u64,
-                counts: &journal.tally().counts(),
-                sessions: &sessions,
-                bans: &bans,
-                certificates: &certificates,
-                crls: &crls,
-                storages: &storages,
-                connections: &connections,
-                clock_ahead_millis: clocks.off(),
-            })
-        }
-    };
+    let supervisor = supervisor.clone();
     NodeHealth {
         ready: Arc::new(ready),
-        metrics: Arc::new(metrics),
+        metrics: Arc::new(move || metrics.render()),
+        workers: Arc::new(move || serde_json::json!(supervisor.status())),
     }
+}
+
+/// Registers the metrics that are read from the node's state at each scrape.
+fn export_state(
+    metrics: &Metrics,
+    cluster: &Cluster<Catalog>,
+    registry: &Arc<Registry>,
+    vfs: &Vfs,
+    enforced: &watch::Receiver<Enforced>,
+    clocks: &clocks::Clocks,
+) {
+    let (cluster, registry, vfs) = (cluster.clone(), registry.clone(), vfs.clone());
+    let (enforced, clocks) = (enforced.clone(), clocks.clone());
+    metrics.on_scrape("node", move |samples| {
+        let (view, unhealthy) = (cluster.view(), vfs.unhealthy_storages());
+        metrics::build(samples);
+        metrics::cluster(samples, &cluster.status());
+        metrics::enforcement(samples, &enforced.borrow());
+        metrics::sessions(samples, registry.list().iter().map(|session| session.protocol()));
+        metrics::storages(samples, view.storages.keys(), |name| unhealthy.contains(name));
+        bans::report_metrics(samples, &view, clocks.of_cluster.now());
+        ends::report_metrics(samples, &view);
+        clocks.report_metrics(samples);
+    });
 }

@@ -101,17 +101,28 @@ pub fn is_late(made_ms: i64) -> bool {
     is(Bug::LatePort) && older && BEGUN.elapsed().is_ok_and(|since| since < LATE)
 }
 
+/// The environment does not name a bug to inject.
+#[derive(Debug, thiserror::Error)]
+pub enum BugNameError {
+    /// The variable is not set.
+    #[error("this build has bugs: name one in {VARIABLE}")]
+    Missing,
+    /// The variable names an unknown bug.
+    #[error("{VARIABLE} names `{0}`, and there is no such bug")]
+    Unknown(String),
+}
+
 /// The bug that the variable names, here or in the cluster crate. To be asked as the process begins.
 ///
 /// # Errors
 /// It names none: a misspelt name must not pass for a bug that nobody finds.
-pub fn named() -> Result<String, String> {
+pub fn named() -> Result<String, BugNameError> {
     let _ = LazyLock::force(&BEGUN);
-    let name = std::env::var(VARIABLE).map_err(|_| format!("this build has bugs: name one in {VARIABLE}"))?;
+    let name = std::env::var(VARIABLE).map_err(|_| BugNameError::Missing)?;
     let here = Bug::ALL.iter().map(|bug| bug.name());
     let cluster = argosy_cluster::planted::Bug::ALL.iter().map(|bug| bug.name());
     match here.chain(cluster).any(|known| known == name) {
         true => Ok(name),
-        false => Err(format!("{VARIABLE} names `{name}`, and there is no such bug")),
+        false => Err(BugNameError::Unknown(name)),
     }
 }

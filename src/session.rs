@@ -11,8 +11,9 @@ pub mod testing;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 pub use credential::{CertifiedKey, Credential};
@@ -279,8 +280,8 @@ impl Drop for Registered {
 }
 
 impl Registry {
-    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<SessionId, Arc<Session>>> {
-        self.live.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, BTreeMap<SessionId, Arc<Session>>> {
+        self.live.lock()
     }
 
     /// Begins a session with the id `id` (128 random bits), within the limits. The caller judges it again against
@@ -338,7 +339,7 @@ impl Registry {
     /// The accounts that were used since the last call, with those whose sessions are live. Who asks and cannot use
     /// the answer gives it back by [`note_used`](Self::note_used).
     pub fn take_used(&self) -> BTreeSet<Name> {
-        let mut used = std::mem::take(&mut *self.used.lock().unwrap_or_else(PoisonError::into_inner));
+        let mut used = std::mem::take(&mut *self.used.lock());
         let live = self.lock();
         let good = live.values().filter(|session| session.held.load(Ordering::Relaxed));
         used.extend(good.map(|session| session.account().clone()));
@@ -347,7 +348,7 @@ impl Registry {
 
     /// Remembers accounts as used, at most [`USED_MAX`]; further ones are forgotten until they are used again.
     pub fn note_used(&self, accounts: impl IntoIterator<Item = Name>) {
-        let mut used = self.used.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut used = self.used.lock();
         for account in accounts {
             if used.len() < USED_MAX {
                 used.insert(account);

@@ -38,7 +38,7 @@ fn check(events: &[Value], number: u64, name: &str, outcome: &str, fields: &Valu
     let from = found["from"].as_str().unwrap();
     let peer = from.parse::<std::net::SocketAddr>().is_ok();
     assert!(peer || from == "local socket", "{found}");
-    assert_eq!(found["reason"].is_string(), outcome == "failed", "{found}");
+    assert_eq!(found["reason"].is_string(), outcome == "error", "{found}");
 }
 
 #[test]
@@ -87,23 +87,29 @@ fn what_is_done_outside_the_catalog_is_written_down() {
     });
 
     let events = journal(&cluster, 0);
-    check(&events, 42, "join-token-issued", "done", &json!({"valid_seconds": 77}));
-    check(&events, 43, "node-removed", "failed", &json!({"target": "n9"}));
-    check(&events, 43, "node-removed", "done", &json!({"target": "n2"}));
-    check(&events, 44, "leadership-moved", "failed", &json!({"target": "n9"}));
-    check(&events, 44, "leadership-moved", "done", &json!({"target": "n2"}));
+    check(
+        &events,
+        42,
+        "join-token-issued",
+        "success",
+        &json!({"valid_seconds": 77}),
+    );
+    check(&events, 43, "node-removed", "error", &json!({"target": "n9"}));
+    check(&events, 43, "node-removed", "success", &json!({"target": "n2"}));
+    check(&events, 44, "leadership-moved", "error", &json!({"target": "n9"}));
+    check(&events, 44, "leadership-moved", "success", &json!({"target": "n2"}));
     check(
         &events,
         45,
-        "session-close-asked",
-        "failed",
+        "session-close-requested",
+        "error",
         &json!({"session": nobody, "target": null}),
     );
     check(
         &events,
         45,
-        "session-close-asked",
-        "done",
+        "session-close-requested",
+        "success",
         &json!({"session": session, "target": "n2"}),
     );
     let text = format!("{events:?}");

@@ -75,7 +75,7 @@ fn an_attack_over_three_nodes_is_counted_as_one_and_its_ban_is_everywhere() {
     assert!(guess(&cluster, &attacker, 2), "counting begins anew");
     for (at, node) in cluster.nodes.iter().enumerate() {
         let events = events(node);
-        for (event, count) in [("ban-began", 1), ("ban-ended", 1)] {
+        for (event, count) in [("ban-started", 1), ("ban-ended", 1)] {
             let found = events
                 .iter()
                 .filter(|found| found["event"] == event && found["ban"] == name.as_str());
@@ -145,7 +145,7 @@ fn guesses_at_one_time_through_three_nodes_gain_no_more_than_those_in_flight() {
     // What was looked at, and not refused for the ban.
     let wrong = |node| {
         let events = events(node).into_iter();
-        let refused = events.filter(|found| found["event"] == "login-refused");
+        let refused = events.filter(|found| found["event"] == "login-failed");
         refused
             .filter(|found| found["reason"] == "the password is wrong")
             .count()

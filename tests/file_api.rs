@@ -250,7 +250,7 @@ fn over_https_browsers_are_held_to_it_and_only_its_own_pages_change_anything() {
         let place = format!("https://{}/sign-in", host(at));
         let (status, said) = told(&[place.as_str()]);
         assert_eq!(status, 200, "{said}");
-        let title = "<title>Sign in - Smith &amp; Sons</title>";
+        let title = "<title>Sign in - Smith &#38; Sons</title>";
         assert!(said.contains(title), "node {at}: {said}");
     }
 }

@@ -203,28 +203,32 @@ fn events_name_ftp_and_ftps_with_who_came_in_who_did_not_what_was_carried_and_wh
             ),
             (
                 11,
-                "login-refused",
+                "login-failed",
                 json!({"method": "password", "service": service.name}),
             ),
             (12, "session-ended", json!({"bytes_in": 5})),
             (
                 20,
                 "file-uploaded",
-                json!({"path": "/new", "bytes": 5, "outcome": "done"}),
+                json!({"path": "/new", "bytes": 5, "outcome": "success"}),
             ),
             (
                 21,
                 "file-downloaded",
-                json!({"path": "/new", "bytes": 5, "outcome": "done"}),
+                json!({"path": "/new", "bytes": 5, "outcome": "success"}),
             ),
             (
                 23,
                 "renamed",
-                json!({"path": "/new", "target": "/folder/moved", "outcome": "done"}),
+                json!({"path": "/new", "target": "/folder/moved", "outcome": "success"}),
             ),
-            (24, "file-deleted", json!({"path": "/folder/moved", "outcome": "done"})),
-            (25, "folder-made", json!({"path": "/folder", "outcome": "done"})),
-            (26, "folder-removed", json!({"path": "/folder", "outcome": "done"})),
+            (
+                24,
+                "file-deleted",
+                json!({"path": "/folder/moved", "outcome": "success"}),
+            ),
+            (25, "folder-created", json!({"path": "/folder", "outcome": "success"})),
+            (26, "folder-removed", json!({"path": "/folder", "outcome": "success"})),
         ];
         written_down(cluster, &account, protocol, &expected);
     }

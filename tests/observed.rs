@@ -43,18 +43,19 @@ fn the_metrics_count_what_clients_really_did() {
     check("argosy_logins_total{method=\"password\",result=\"refused\"}", 1.0);
     check("argosy_transferred_bytes_total{direction=\"in\"}", UP as f64);
     check("argosy_transferred_bytes_total{direction=\"out\"}", 2.0 * DOWN as f64);
-    let operations = |name: &str| format!("argosy_operations_total{{operation=\"{name}\",outcome=\"done\"}}");
+    let operations = |name: &str| format!("argosy_operations_total{{operation=\"{name}\",outcome=\"success\"}}");
     check(&operations("file-uploaded"), 1.0);
     check(&operations("file-downloaded"), 2.0);
     check(sessions, 0.0);
-    let transfers = |figure: &str, name: &str| format!("argosy_transfer_seconds_{figure}{{operation=\"{name}\"}}");
+    let transfers =
+        |figure: &str, name: &str| format!("argosy_transfer_duration_seconds_{figure}{{operation=\"{name}\"}}");
     check(&transfers("count", "file-uploaded"), 1.0);
     check(&transfers("count", "file-downloaded"), 2.0);
     for line in [
         transfers("sum", "file-uploaded").as_str(),
         transfers("sum", "file-downloaded").as_str(),
-        "argosy_storage_fsync_seconds_count{storage=\"files\"}",
-        "argosy_storage_fsync_seconds_sum{storage=\"files\"}",
+        "argosy_storage_fsync_duration_seconds_count{storage=\"files\"}",
+        "argosy_storage_fsync_duration_seconds_sum{storage=\"files\"}",
         "argosy_raft_log_fsyncs_total",
         "argosy_raft_log_fsync_seconds_total",
     ] {
@@ -70,6 +71,31 @@ fn the_metrics_count_what_clients_really_did() {
     let revision = account.tell(&cluster, 0).revision() as f64;
     assert!(metric(&cluster, 0, "argosy_enforced_revision") >= revision);
     check("argosy_raft_apply_lag_entries", 0.0);
+
+    let status = cluster.api(0).get("/api/v1/status").ok().json();
+    let (workers, text) = (
+        status["workers"].as_array().unwrap(),
+        cluster.api(0).get("/metrics").text(),
+    );
+    let names = |kind: &str| -> Vec<_> {
+        let of_kind = workers.iter().filter(|worker| worker["kind"] == kind);
+        of_kind.map(|worker| worker["name"].as_str().unwrap()).collect()
+    };
+    assert_eq!(names("essential"), ["service-reconciler", "session-reconciler"]);
+    assert!(names("housekeeping").contains(&"reseal"), "{workers:?}");
+    for worker in workers {
+        let (name, state) = (&worker["name"], &worker["state"]);
+        assert!(
+            state == "running" && worker["restarts"] == 0 && worker["last_error"].is_null(),
+            "{worker}"
+        );
+        for line in [
+            format!("argosy_worker_up{{worker={name}}} 1\n"),
+            format!("argosy_worker_restarts_total{{worker={name}}} 0\n"),
+        ] {
+            assert!(text.contains(&line), "{line} is not in {text}");
+        }
+    }
 }
 
 /// What a node's status tells of Raft, by the lines of its metrics.
@@ -82,7 +108,7 @@ fn raft_in_status(cluster: &Cluster, at: usize) -> [(&'static str, f64); 5] {
     // The blank keeps one name from being found as the beginning of another.
     [
         ("argosy_raft_term ", number(&status["term"])),
-        ("argosy_raft_leader ", f64::from(u8::from(leads))),
+        ("argosy_raft_is_leader ", f64::from(u8::from(leads))),
         (
             "argosy_raft_leader_id ",
             leader.map_or(0.0, |member| number(&member["id"])),

@@ -205,7 +205,7 @@ fn seen_by_administrators(web: &Web<'_>, up: &str) {
         "a secret was written down"
     );
     let journal: String = files(&web.cluster.nodes[0].data.join("events"));
-    for change in ["token-made", "token-deleted"] {
+    for change in ["token-created", "token-deleted"] {
         let told = journal.lines().any(|line| line.contains(change) && line.contains(name));
         assert!(told, "no event tells of {change}");
     }

@@ -259,11 +259,11 @@ fn what_happens_is_an_event_with_an_id_the_node_the_peer_and_the_outcome() {
     let expected = [
         "node-started",
         "login-accepted",
-        "login-refused",
+        "login-failed",
         "session-ended",
         "file-uploaded",
         "file-downloaded",
-        "folder-made",
+        "folder-created",
         "renamed",
         "file-deleted",
         "folder-removed",

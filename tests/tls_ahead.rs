@@ -29,9 +29,12 @@ fn told_ahead(cluster: &Cluster, what: &str, label: &str) {
         let fields = [("what", json!(what)), ("name", json!("soon")), ("days", json!(7))];
         eventually("the event", limits::START, || find(cluster, at, 57, &fields));
         let text = cluster.api(at).get("/metrics").text();
-        let line = format!("argosy_certificate_not_after_seconds{{{label}=\"soon\"}} ");
+        let line = format!("argosy_certificate_expiry_timestamp_seconds{{{label}=\"soon\"}} ");
         assert!(text.contains(&line), "{text}");
-        assert!(text.contains("# HELP argosy_certificate_not_after_seconds "), "{text}");
+        assert!(
+            text.contains("# HELP argosy_certificate_expiry_timestamp_seconds "),
+            "{text}"
+        );
     }
 }
 

@@ -8,6 +8,8 @@ use argosy_chaos::Word;
 use argosy_chaos::invariants::Broken;
 use argosy_chaos::live::{self, Nemesis, power};
 use argosy_chaos::sim::{Asked, Plan, Scenario, search};
+use argosy_cluster::harness_error;
+use argosy_cluster::sim::HarnessError;
 use clap::{Parser, Subcommand};
 
 #[global_allocator]
@@ -135,7 +137,7 @@ enum End {
 }
 
 impl End {
-    fn of(done: &Result<Word, String>) -> Self {
+    fn of(done: &Result<Word, HarnessError>) -> Self {
         match done {
             Ok(Word::Kept | Word::NotAllJudged) => Self::Kept,
             Ok(Word::Broken) => Self::Broken,
@@ -268,7 +270,7 @@ fn tell(broken: &[Broken], doubtful: &[Broken]) {
 }
 
 /// Runs one.
-fn one_live(asked: &Live, nemesis: Nemesis, seed: u64) -> Result<live::Verdict, String> {
+fn one_live(asked: &Live, nemesis: Nemesis, seed: u64) -> Result<live::Verdict, HarnessError> {
     let folder = asked.folder.join(format!("{}-{seed}", nemesis.name()));
     live::sweep(&folder);
     let folder = fresh(&folder)?;
@@ -339,7 +341,7 @@ fn run_power(asked: &Power) -> End {
 }
 
 /// Runs one; how far the promises were kept.
-fn one_power(asked: &Power, seed: u64) -> Result<Word, String> {
+fn one_power(asked: &Power, seed: u64) -> Result<Word, HarnessError> {
     println!("power cuts, seed {seed}: {} nodes, {} cuts", asked.nodes, asked.cuts);
     let folder = fresh(&asked.folder.join(format!("power-{seed}")))?;
     let verdict = power::run(&power::Asked {
@@ -358,14 +360,14 @@ fn one_power(asked: &Power, seed: u64) -> Result<Word, String> {
     Ok(verdict.word())
 }
 
-fn absolute(path: &Path) -> Result<PathBuf, String> {
-    std::fs::canonicalize(path).map_err(|error| format!("{}: {error}", path.display()))
+fn absolute(path: &Path) -> Result<PathBuf, HarnessError> {
+    std::fs::canonicalize(path).map_err(|error| harness_error!("{}: {error}", path.display()))
 }
 
 /// An empty folder, by its absolute path.
-fn fresh(folder: &Path) -> Result<PathBuf, String> {
+fn fresh(folder: &Path) -> Result<PathBuf, HarnessError> {
     drop(std::fs::remove_dir_all(folder));
-    std::fs::create_dir_all(folder).map_err(|error| format!("{}: {error}", folder.display()))?;
+    std::fs::create_dir_all(folder).map_err(|error| harness_error!("{}: {error}", folder.display()))?;
     absolute(folder)
 }
 
@@ -415,8 +417,8 @@ mod tests {
 
     #[test]
     fn a_broken_promise_is_told_whatever_could_not_be_run() {
-        let ends = |done: &[Result<Word, String>]| done.iter().map(End::of).max().map(End::code);
-        let not_begun = || Err("no strace".to_owned());
+        let ends = |done: &[Result<Word, HarnessError>]| done.iter().map(End::of).max().map(End::code);
+        let not_begun = || Err(harness_error!("no strace"));
         for (done, code) in [
             (vec![Ok(Word::Kept), Ok(Word::Kept)], 0),
             (vec![Ok(Word::Kept), Ok(Word::NotAllJudged)], 0),

@@ -8,12 +8,12 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use argosy_chaos::invariants::{self, Broken};
 use argosy_chaos::sim::{Asked, Fault, Plan, search};
 use argosy_cluster::planted::{Bug, VARIABLE, plant};
+use parking_lot::{Mutex, MutexGuard};
 
 /// How many seeds each bug may take at most.
 const SEEDS_MAX: u64 = 60;
@@ -28,7 +28,7 @@ const README: &str = include_str!("../README.md");
 static ALONE: Mutex<()> = Mutex::new(());
 
 fn alone() -> MutexGuard<'static, ()> {
-    ALONE.lock().unwrap_or_else(PoisonError::into_inner)
+    ALONE.lock()
 }
 
 /// The faults that bring a bug out in simulation, and the invariants of which one must catch it; `run`: consensus

@@ -58,21 +58,14 @@ pub struct Applied<O> {
 }
 
 /// Bytes of a command, an outcome or a row that cannot be understood by this build.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("cannot decode {what}: {reason}")]
 pub struct CodecError {
     /// What was being decoded, for instance `"account row"`.
     pub what: &'static str,
     /// Why it failed.
     pub reason: String,
 }
-
-impl std::fmt::Display for CodecError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "cannot decode {}: {}", self.what, self.reason)
-    }
-}
-
-impl std::error::Error for CodecError {}
 
 /// The stored rows do not make a state that this build understands.
 pub type RestoreError = CodecError;

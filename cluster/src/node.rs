@@ -89,6 +89,9 @@ impl StartOptions {
     }
 }
 
+/// An application's error from a [`PeerService`]. Its message is sent to the calling node.
+pub type PeerServiceError = Box<dyn std::error::Error + Send + Sync>;
+
 /// Answers what other nodes ask of this one, outside the log (sessions, enforced revisions).
 pub trait PeerService: Send + Sync + 'static {
     /// Answers `request` on `route` from member `from`; an error text is shown to the asker.
@@ -97,7 +100,7 @@ pub trait PeerService: Send + Sync + 'static {
         from: NodeId,
         route: &'a str,
         request: Bytes,
-    ) -> Pin<Box<dyn Future<Output = Result<Bytes, String>> + Send + 'a>>;
+    ) -> Pin<Box<dyn Future<Output = Result<Bytes, PeerServiceError>> + Send + 'a>>;
 
     /// Whether the answer to a question on `route` may wait for something to happen: no other question waits for it.
     fn may_wait(&self, _route: &str) -> bool {
@@ -120,11 +123,13 @@ pub struct RefusedJoin {
 }
 
 /// Why a question to another node was not answered.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PeerError {
     /// No connection, or none in time.
+    #[error("unreachable: {0}")]
     Unreachable(String),
     /// It answered with an error.
+    #[error("rejected: {0}")]
     Refused(String),
 }
 
@@ -243,16 +248,9 @@ pub struct JoinOptions {
 }
 
 /// Why a node could not be made, started or changed: what was tried, on what, why, and what to do.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
 pub struct NodeError(pub String);
-
-impl std::fmt::Display for NodeError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for NodeError {}
 
 impl<M: StateMachine> Cluster<M> {
     /// Makes the folder of a new cluster's first node: authority, certificate, data key. The first start makes the

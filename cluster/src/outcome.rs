@@ -8,7 +8,7 @@ pub struct RequestId(pub [u8; 16]);
 
 impl std::fmt::Display for RequestId {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        f.write_str(&hex::encode(self.0))
     }
 }
 
@@ -28,14 +28,16 @@ pub struct Committed<O> {
 }
 
 /// Why a proposal was not answered with [`Committed`].
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// Refused before anything was appended: nothing was changed, and a later try is safe.
+    #[error("the change was refused, nothing was changed: {reason}")]
     Unavailable {
         /// What is missing, for instance `"no quorum: 1 of 3 voters answers"`.
         reason: String,
     },
     /// It may or may not be applied: ask again with the same request id.
+    #[error("it is not known whether the change was made: {reason}; ask again with request id {request}")]
     OutcomeUnknown {
         /// The id to retry with.
         request: RequestId,
@@ -43,52 +45,26 @@ pub enum ProposeError {
         reason: String,
     },
     /// The request id was used before with another body; nothing was changed.
+    #[error("request id {request} was used before for another change")]
     RequestReused {
         /// The id that was used twice.
         request: RequestId,
     },
     /// The command is larger than [`crate::limits::COMMAND_BYTES_MAX`]; nothing was changed.
+    #[error(
+        "a change of {bytes} bytes is over the limit of {} bytes",
+        crate::limits::COMMAND_BYTES_MAX
+    )]
     TooLarge {
         /// Its size in bytes.
         bytes: usize,
     },
 }
 
-impl std::fmt::Display for ProposeError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Unavailable { reason } => write!(f, "the change was refused, nothing was changed: {reason}"),
-            Self::OutcomeUnknown { request, reason } => {
-                write!(
-                    f,
-                    "it is not known whether the change was made: {reason}; ask again with request id {request}"
-                )
-            }
-            Self::RequestReused { request } => write!(f, "request id {request} was used before for another change"),
-            Self::TooLarge { bytes } => {
-                write!(
-                    f,
-                    "a change of {bytes} bytes is over the limit of {} bytes",
-                    crate::limits::COMMAND_BYTES_MAX
-                )
-            }
-        }
-    }
-}
-
-impl std::error::Error for ProposeError {}
-
 /// Why a linearizable read could not be given.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("the current state cannot be confirmed: {reason}")]
 pub struct ReadError {
     /// What is missing, for instance `"no leader is known"`.
     pub reason: String,
 }
-
-impl std::fmt::Display for ReadError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "the current state cannot be confirmed: {}", self.reason)
-    }
-}
-
-impl std::error::Error for ReadError {}

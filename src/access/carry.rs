@@ -9,6 +9,16 @@ use crate::catalog::{GrantScope, Pattern, Restrictions};
 use crate::ids::Name;
 use crate::path::{VirtualPath, folded};
 
+/// A file name that the file filters reject.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum FileFilterError {
+    #[error("files whose name matches `{0}` are not taken here")]
+    Denied(String),
+    #[error("files of this name are not taken here")]
+    NotAllowed,
+}
+
 impl Access {
     /// The limits that hold for this account at `service`: its own, and the service's if there is one.
     pub fn restrictions(&self, service: &Name) -> impl Iterator<Item = &Restrictions> {
@@ -34,7 +44,7 @@ impl Access {
     }
 
     /// Whether a file of the name of `path` may be uploaded, downloaded or renamed to; else why not, as a clause.
-    pub fn may_carry(&self, service: &Name, path: &VirtualPath) -> Result<(), String> {
+    pub fn may_carry(&self, service: &Name, path: &VirtualPath) -> Result<(), FileFilterError> {
         let Some(name) = path.file_name() else { return Ok(()) };
         // Asked only where there are patterns.
         let any_case = LazyCell::new(|| {
@@ -47,14 +57,11 @@ impl Access {
         };
         for limits in self.restrictions(service) {
             if let Some(pattern) = limits.files_denied.iter().find(|pattern| matches(pattern, true)) {
-                return Err(format!(
-                    "files whose name matches `{}` are not taken here",
-                    pattern.source()
-                ));
+                return Err(FileFilterError::Denied(pattern.source().to_owned()));
             }
             let allowed = &limits.files_allowed;
             if !allowed.is_empty() && !allowed.iter().any(|pattern| matches(pattern, false)) {
-                return Err("files of this name are not taken here".to_owned());
+                return Err(FileFilterError::NotAllowed);
             }
         }
         Ok(())

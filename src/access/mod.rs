@@ -49,6 +49,7 @@ use crate::path::VirtualPath;
 use crate::session::Credential;
 
 use asked::Asked;
+pub use carry::FileFilterError;
 pub use guard::may_move_folder;
 
 /// Stands for whatever is in a folder, where that is asked for without looking.

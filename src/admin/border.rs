@@ -9,7 +9,38 @@ use zeroize::Zeroizing;
 
 use super::limits;
 use crate::auth;
+use crate::auth::keys::GenerateKeyError;
+use crate::auth::password::RandomError;
+pub use crate::auth::password::random;
 use crate::catalog::PasswordHash;
+
+/// A private key that cannot be a host key. The message follows a field name.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum HostKeyImportError {
+    #[error("has {0} bytes, over the limit of {max}", max = limits::PRIVATE_KEY_BYTES_MAX)]
+    TooLarge(usize),
+    #[error("is protected by a passphrase; remove it first with `ssh-keygen -p`")]
+    Encrypted,
+    #[error("is not a private key in PEM form (OpenSSH, PKCS#8 or PKCS#1)")]
+    NotPem,
+    #[error("is a key of the kind {0}, which cannot be a host key")]
+    UnsupportedAlgorithm(String),
+    #[error("cannot be written as an OpenSSH key")]
+    Encode,
+    #[error(transparent)]
+    Key(#[from] auth::keys::SshKeyError),
+}
+
+/// An unacceptable imported password hash. The message follows a field name.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum HashImportError {
+    #[error("is not a hash that an export has: argon2id in PHC form")]
+    Malformed,
+    #[error("asks for more memory or time than is given to a password")]
+    TooCostly,
+}
 
 /// The fingerprint `SHA256:...` of a key in the form `algorithm base64`; what is no key has an empty one.
 pub fn fingerprint(key: &str) -> String {
@@ -67,7 +98,7 @@ pub struct KeyPair {
 }
 
 /// Makes a new key pair. RSA takes about a second.
-pub fn generate_host_key(algorithm: HostKeyAlgorithm) -> Result<KeyPair, String> {
+pub fn generate_host_key(algorithm: HostKeyAlgorithm) -> Result<KeyPair, GenerateKeyError> {
     let algorithm = match algorithm {
         HostKeyAlgorithm::Ed25519 => "ssh-ed25519",
         HostKeyAlgorithm::Rsa3072 => "rsa-sha2-512",
@@ -84,32 +115,26 @@ pub fn generate_host_key(algorithm: HostKeyAlgorithm) -> Result<KeyPair, String>
 }
 
 /// Takes a private key in PEM form (OpenSSH, PKCS#8, PKCS#1), without a passphrase. The reason never repeats it.
-pub fn import_host_key(pem: &str) -> Result<KeyPair, String> {
+pub fn import_host_key(pem: &str) -> Result<KeyPair, HostKeyImportError> {
     if pem.len() > limits::PRIVATE_KEY_BYTES_MAX {
-        return Err(format!(
-            "has {} bytes, over the limit of {}",
-            pem.len(),
-            limits::PRIVATE_KEY_BYTES_MAX
-        ));
+        return Err(HostKeyImportError::TooLarge(pem.len()));
     }
     let key = russh::keys::decode_secret_key(pem, None).map_err(|error| match error {
-        russh::keys::Error::KeyIsEncrypted => {
-            "is protected by a passphrase; remove it first with `ssh-keygen -p`".to_owned()
-        }
-        _ => "is not a private key in PEM form (OpenSSH, PKCS#8 or PKCS#1)".to_owned(),
+        russh::keys::Error::KeyIsEncrypted => HostKeyImportError::Encrypted,
+        _ => HostKeyImportError::NotPem,
     })?;
     key_pair(&key)
 }
 
-fn key_pair(key: &PrivateKey) -> Result<KeyPair, String> {
-    let unsupported = |word: &str| Err(format!("is a key of the kind {word}, which cannot be a host key"));
+fn key_pair(key: &PrivateKey) -> Result<KeyPair, HostKeyImportError> {
+    let unsupported = |word: &str| Err(HostKeyImportError::UnsupportedAlgorithm(word.to_owned()));
     let algorithm = match key.algorithm() {
         ssh_key::Algorithm::Ed25519 => "ssh-ed25519".to_owned(),
         ssh_key::Algorithm::Rsa { .. } => "rsa-sha2-512".to_owned(),
         algorithm @ ssh_key::Algorithm::Ecdsa { .. } => algorithm.as_str().to_owned(),
         other => return unsupported(other.as_str()),
     };
-    let failed = |_| "cannot be written as an OpenSSH key".to_owned();
+    let failed = |_| HostKeyImportError::Encode;
     let public = PublicKey::new(key.public_key().key_data().clone(), "");
     let public = public.to_openssh().map_err(failed)?;
     // The same rule as for accounts' keys: nothing weak.
@@ -125,8 +150,8 @@ fn key_pair(key: &PrivateKey) -> Result<KeyPair, String> {
 }
 
 /// Takes over a password's hash from another cluster: argon2id in PHC form, at a bounded cost.
-pub fn password_hash(text: &str) -> Result<PasswordHash, String> {
-    let refused = || "is not a hash that an export has: argon2id in PHC form".to_owned();
+pub fn password_hash(text: &str) -> Result<PasswordHash, HashImportError> {
+    let refused = || HashImportError::Malformed;
     if text.len() > limits::PASSWORD_HASH_BYTES_MAX {
         return Err(refused());
     }
@@ -137,7 +162,7 @@ pub fn password_hash(text: &str) -> Result<PasswordHash, String> {
     }
     let (memory, passes, lanes) = limits::PASSWORD_HASH_COST_MAX;
     if params.m_cost() > memory || params.t_cost() > passes || params.p_cost() > lanes {
-        return Err("asks for more memory or time than is given to a password".to_owned());
+        return Err(HashImportError::TooCostly);
     }
     Ok(PasswordHash(text.to_owned()))
 }
@@ -146,7 +171,7 @@ pub fn password_hash(text: &str) -> Result<PasswordHash, String> {
 pub const TOKEN_PREFIX: &str = "argosy_";
 
 /// A new API token: [`TOKEN_PREFIX`] and 256 random bits.
-pub fn new_token() -> Result<Zeroizing<String>, String> {
+pub fn new_token() -> Result<Zeroizing<String>, RandomError> {
     let secret = Zeroizing::new(random::<32>()?);
     let text = Zeroizing::new(base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(*secret));
     Ok(Zeroizing::new(format!("{TOKEN_PREFIX}{}", &*text)))
@@ -161,21 +186,12 @@ pub fn sha256(bytes: &[u8]) -> [u8; 32] {
 
 /// A hash of `bytes` that is as slow to guess at as a password's: argon2id with 19 MiB and 2 passes.
 /// Takes some tens of milliseconds: never call it on an async thread.
-pub fn slow_hash(bytes: &[u8], salt: &[u8; 16]) -> Result<[u8; 32], String> {
-    let failed = |error: argon2::Error| format!("cannot hash a request: {error}");
-    let params = argon2::Params::new(19 * 1024, 2, 1, Some(32)).map_err(failed)?;
+pub fn slow_hash(bytes: &[u8], salt: &[u8; 16]) -> Result<[u8; 32], argon2::Error> {
+    let params = argon2::Params::new(19 * 1024, 2, 1, Some(32))?;
     let mut hash = [0; 32];
     argon2::Argon2::new(argon2::Algorithm::Argon2id, argon2::Version::V0x13, params)
-        .hash_password_into(bytes, salt, &mut hash)
-        .map_err(failed)?;
+        .hash_password_into(bytes, salt, &mut hash)?;
     Ok(hash)
-}
-
-/// `N` random bytes of the system's generator.
-pub fn random<const N: usize>() -> Result<[u8; N], String> {
-    let mut bytes = [0; N];
-    aws_lc_rs::rand::fill(&mut bytes).map_err(|_| "the system gives no randomness".to_owned())?;
-    Ok(bytes)
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ use super::{AdminApi, limits};
 use crate::catalog::ObjectMap;
 use crate::catalog::apply::authority;
 use crate::catalog::{Actor, AdminRole, ApiToken, Denial, Latest};
-use crate::events::Event;
+use crate::events::{AdminRequest, Event, EventOutcome};
 use crate::ids::Name;
 
 /// What events and metrics call the admin API.
@@ -64,6 +64,19 @@ pub struct Caller {
 }
 
 impl Caller {
+    /// Describes a request by this caller and its result for the event journal.
+    pub fn audit<T>(&self, result: &Result<T, Problem>) -> AdminRequest {
+        AdminRequest {
+            actor: self.to_string(),
+            from: self.origin.to_string(),
+            outcome: match result {
+                Ok(_) => EventOutcome::Success,
+                Err(problem) if problem.kind == ProblemKind::Forbidden => EventOutcome::Denied(problem.detail.clone()),
+                Err(problem) => EventOutcome::Error(problem.detail.clone()),
+            },
+        }
+    }
+
     /// Refuses a caller whose role is below `role`.
     pub fn need(&self, role: AdminRole) -> Result<(), Problem> {
         if self.role >= role {
@@ -214,7 +227,7 @@ async fn refuse(api: &AdminApi, origin: Origin, presented: &Presented) -> Result
 async fn hold_back(api: &AdminApi, peer: SocketAddr, reason: String) -> Result<(), Problem> {
     if let Ok(service) = Name::parse(SERVICE_NAME) {
         let flood = &api.failures.flood;
-        flood.record(&api.journal, reason, |reason| Event::LoginRefused {
+        flood.record(&api.journal, reason, |reason| Event::LoginFailed {
             account: String::new(),
             peer,
             service,

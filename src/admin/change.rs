@@ -61,7 +61,7 @@ impl Asked {
         let permit = permit.map_err(|_| Problem::new(ProblemKind::Internal, "the node is stopping"))?;
         let hashed = tokio::task::spawn_blocking(move || {
             let _permit = permit;
-            border::slow_hash(&text, &id.0)
+            border::slow_hash(&text, &id.0).map_err(|error| format!("cannot hash a request: {error}"))
         });
         match hashed.await {
             Ok(Ok(body_hash)) => Ok(Self {
@@ -364,7 +364,7 @@ fn record(
     answer: &Result<Committed<Outcome>, ProposeError>,
 ) {
     let (actor, from) = (caller.to_string(), caller.origin.to_string());
-    let refused = |reason: String| Event::ChangeRefused {
+    let refused = |reason: String| Event::ChangeRejected {
         actor: actor.clone(),
         from: from.clone(),
         protocol: SERVICE_NAME,
@@ -383,6 +383,7 @@ fn record(
             Event::CatalogChanged {
                 actor: actor.clone(),
                 from: from.clone(),
+                protocol: SERVICE_NAME,
                 revision: *revision,
                 objects: puts.chain(deletes).collect(),
             }
@@ -391,7 +392,7 @@ fn record(
             outcome: Outcome::Rejected(refusal),
             ..
         }) => refused(refusal.to_string()),
-        Err(error @ ProposeError::OutcomeUnknown { .. }) => Event::ChangeUnknown {
+        Err(error @ ProposeError::OutcomeUnknown { .. }) => Event::ChangeOutcomeUnknown {
             actor: actor.clone(),
             from: from.clone(),
             protocol: SERVICE_NAME,

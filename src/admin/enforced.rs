@@ -102,11 +102,12 @@ async fn ask(api: &AdminApi, node: NodeId, awaited: Awaited, left: Duration) -> 
     };
     let answer = match encode(&question) {
         Ok(question) => api.cluster.call(node, ENFORCED, question, deadline).await,
-        Err(reason) => return State::Failed(reason),
+        Err(reason) => return State::Failed(reason.to_string()),
     };
     let report: EnforcementReport = match answer.map(|bytes| decode(ENFORCED, &bytes)) {
         Ok(Ok(report)) => report,
-        Ok(Err(reason)) | Err(PeerError::Refused(reason)) => return State::Failed(reason),
+        Ok(Err(error)) => return State::Failed(error.to_string()),
+        Err(PeerError::Refused(reason)) => return State::Failed(reason),
         Err(PeerError::Unreachable(reason)) => return State::Unreachable(reason),
     };
     if report.revision < revision {

@@ -5,9 +5,10 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::limits;
@@ -49,7 +50,7 @@ impl Failures {
 
     /// Counts a failure; the delay that it earns.
     fn count(&self, address: IpAddr, now: UnixMillis) -> Duration {
-        let mut failures = self.by_address.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failures = self.by_address.lock();
         let fresh = |at: UnixMillis| now.0.saturating_sub(at.0) < limits::FAILURE_MEMORY_MILLIS;
         let address = network_of(address);
         if failures.len() >= limits::FAILURES_MAX && !failures.contains_key(&address) {
@@ -117,6 +118,6 @@ mod tests {
             let address = std::net::Ipv4Addr::from(u32::try_from(at).unwrap());
             failures.count(address.into(), UnixMillis(0));
         }
-        assert_eq!(failures.by_address.lock().unwrap().len(), limits::FAILURES_MAX);
+        assert_eq!(failures.by_address.lock().len(), limits::FAILURES_MAX);
     }
 }

@@ -45,7 +45,7 @@ pub mod testing;
 #[allow(clippy::unwrap_used)]
 mod tests;
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use tokio::sync::Semaphore;
 
@@ -72,6 +72,8 @@ pub struct NodeHealth {
     pub ready: Arc<dyn Fn() -> Readiness + Send + Sync>,
     /// For `/metrics`: Prometheus' text format.
     pub metrics: Arc<dyn Fn() -> String + Send + Sync>,
+    /// For `/api/v1/status`: the background workers, as a JSON array.
+    pub workers: Arc<dyn Fn() -> serde_json::Value + Send + Sync>,
 }
 
 /// What an [`AdminApi`] is made of.
@@ -107,13 +109,15 @@ pub struct AdminApi {
     pub(crate) builds: Arc<Semaphore>,
     pub(crate) watchers: Arc<Semaphore>,
     pub(crate) watch_pace: watch::Pace,
-    following: OnceLock<(Arc<Changes>, Follower)>,
+    /// Must be run by the owner of the API, or watches report no changes.
+    pub follower: Arc<Follower>,
 }
 
 impl AdminApi {
     /// Puts it together; serves nothing yet.
     pub fn new(parts: AdminParts) -> Arc<Self> {
         Arc::new(Self {
+            follower: Arc::new(Follower::new(parts.cluster.clone())),
             cluster: parts.cluster,
             registry: parts.registry,
             journal: parts.journal,
@@ -127,14 +131,11 @@ impl AdminApi {
             builds: Arc::new(Semaphore::new(limits::BUILDS_MAX)),
             watchers: Arc::new(Semaphore::new(limits::WATCHERS_MAX)),
             watch_pace: watch::Pace::default(),
-            following: OnceLock::new(),
         })
     }
 
-    /// The routes, guarded. Requests must carry a [`caller::Origin`] as extension, or they are refused. Begins to
-    /// remember changes for watchers, so it must be called on the async runtime.
+    /// The routes, guarded. Requests must carry a [`caller::Origin`] as extension, or they are refused.
     pub fn router(self: &Arc<Self>) -> axum::Router {
-        self.changes();
         routes::router(self.clone())
     }
 
@@ -144,7 +145,6 @@ impl AdminApi {
     }
 
     pub(crate) fn changes(&self) -> Arc<Changes> {
-        let (changes, _) = self.following.get_or_init(|| watch::follow(self.cluster.clone()));
-        changes.clone()
+        self.follower.changes.clone()
     }
 }

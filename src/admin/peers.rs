@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use argosy_cluster::PeerServiceError;
 use argosy_cluster::{NodeId, PeerService};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -16,6 +17,24 @@ use serde::{Deserialize, Serialize};
 use super::limits;
 use crate::ids::SessionId;
 use crate::session::{CloseReason, Registry, Session};
+
+/// An invalid request or response between nodes.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum PeerMessageError {
+    #[error("cannot write an answer: {0}")]
+    Encode(#[source] serde_json::Error),
+    #[error("cannot read a message of `{route}`: {error}")]
+    Decode {
+        route: String,
+        #[source]
+        error: serde_json::Error,
+    },
+    #[error("this node knows no route `{0}`")]
+    UnknownRoute(String),
+    #[error("`{0}` is not a session ID")]
+    InvalidSessionId(String),
+}
 
 /// The route that lists sessions.
 pub const SESSIONS: &str = "sessions";
@@ -37,9 +56,9 @@ pub struct EnforcementReport {
     /// What could not be done, for people: `service sftp: port 22 is in use`.
     #[serde(default)]
     pub failures: Vec<String>,
-    /// What a person is to see to besides; nothing was left undone for it.
+    /// Other problems that need an operator's attention, such as clock skew or a failing worker.
     #[serde(default)]
-    pub advice: Option<String>,
+    pub advice: Vec<String>,
 }
 
 /// Gives this node's report; cheap.
@@ -224,12 +243,15 @@ impl Peers {
         }
     }
 
-    async fn answer(&self, route: &str, request: &[u8]) -> Result<Bytes, String> {
+    async fn answer(&self, route: &str, request: &[u8]) -> Result<Bytes, PeerMessageError> {
         match route {
             SESSIONS => encode(&self.sessions(&decode(route, request)?)),
             CLOSE_SESSION => {
                 let question: CloseQuestion = decode(route, request)?;
-                let id: SessionId = question.id.parse().map_err(|error| format!("{error}"))?;
+                let id: SessionId = question
+                    .id
+                    .parse()
+                    .map_err(|_| PeerMessageError::InvalidSessionId(question.id.escape_debug().to_string()))?;
                 let closed = self.registry.close(id, CloseReason::Administrator);
                 encode(&CloseAnswer { closed })
             }
@@ -240,14 +262,17 @@ impl Peers {
             }
             CLOSE_OWN_SESSION => {
                 let question: CloseOwnQuestion = decode(route, request)?;
-                let id: SessionId = question.id.parse().map_err(|error| format!("{error}"))?;
+                let id: SessionId = question
+                    .id
+                    .parse()
+                    .map_err(|_| PeerMessageError::InvalidSessionId(question.id.escape_debug().to_string()))?;
                 let own = self.of_account(&question.account).find(|session| session.id == id);
                 let ended = || CloseReason::Revoked("ended by its account".to_owned());
                 let closed = own.map(|session| session.close(ended())).is_some();
                 encode(&CloseAnswer { closed })
             }
             ENFORCED => encode(&self.enforced(&decode(route, request)?).await),
-            unknown => Err(format!("this node knows no route `{}`", unknown.escape_debug())),
+            unknown => Err(PeerMessageError::UnknownRoute(unknown.escape_debug().to_string())),
         }
     }
 }
@@ -258,8 +283,8 @@ impl PeerService for Peers {
         _from: NodeId,
         route: &'a str,
         request: Bytes,
-    ) -> Pin<Box<dyn Future<Output = Result<Bytes, String>> + Send + 'a>> {
-        Box::pin(async move { self.answer(route, &request).await })
+    ) -> Pin<Box<dyn Future<Output = Result<Bytes, PeerServiceError>> + Send + 'a>> {
+        Box::pin(async move { Ok(self.answer(route, &request).await?) })
     }
 
     fn may_wait(&self, route: &str) -> bool {
@@ -268,13 +293,16 @@ impl PeerService for Peers {
 }
 
 /// A question or an answer as bytes.
-pub fn encode<T: Serialize>(message: &T) -> Result<Bytes, String> {
+pub fn encode<T: Serialize>(message: &T) -> Result<Bytes, PeerMessageError> {
     serde_json::to_vec(message)
         .map(Bytes::from)
-        .map_err(|error| format!("cannot write an answer: {error}"))
+        .map_err(PeerMessageError::Encode)
 }
 
 /// The reverse of [`encode`].
-pub fn decode<T: DeserializeOwned>(route: &str, bytes: &[u8]) -> Result<T, String> {
-    serde_json::from_slice(bytes).map_err(|error| format!("cannot read a message of `{route}`: {error}"))
+pub fn decode<T: DeserializeOwned>(route: &str, bytes: &[u8]) -> Result<T, PeerMessageError> {
+    serde_json::from_slice(bytes).map_err(|error| PeerMessageError::Decode {
+        route: route.to_owned(),
+        error,
+    })
 }

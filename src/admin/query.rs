@@ -189,7 +189,7 @@ pub fn request_id(headers: &HeaderMap) -> Result<RequestId, Problem> {
         Some(id) => Ok(id),
         None => border::random()
             .map(RequestId)
-            .map_err(|reason| Problem::new(ProblemKind::Internal, reason)),
+            .map_err(|reason| Problem::new(ProblemKind::Internal, reason.to_string())),
     }
 }
 

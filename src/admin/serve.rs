@@ -15,6 +15,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::caller::Origin;
 use super::{connection, limits};
+use crate::listener::ServeError;
 use crate::listener::{Accepted, PermitLimits, Security, Serve, Serving, Terms, TlsSource};
 
 /// The admin API as a service of the common accept loop; its terms are this node's own.
@@ -36,7 +37,7 @@ impl AdminService {
 }
 
 impl Serve for AdminService {
-    fn terms(&self) -> Result<Terms, String> {
+    fn terms(&self) -> Result<Terms, ServeError> {
         Ok(Terms {
             unauthenticated: limits::CONNECTIONS,
             connections: PermitLimits { all: 0, per_address: 0 },
@@ -45,8 +46,8 @@ impl Serve for AdminService {
         })
     }
 
-    fn security(&self) -> Result<Security, String> {
-        (self.tls)().map(Security::Tls)
+    fn security(&self) -> Result<Security, ServeError> {
+        Ok(Security::Tls((self.tls)()?))
     }
 
     fn serve(self: Arc<Self>, accepted: Accepted) -> Serving {
@@ -89,7 +90,7 @@ async fn serve_remote(router: Router, accepted: Accepted) {
 }
 
 /// Serves `router` on the local socket, to root and to the node's own user, until `stop` turns true.
-pub async fn serve_socket(listener: UnixListener, router: Router, mut stop: watch::Receiver<bool>) {
+pub async fn serve_socket(listener: Arc<UnixListener>, router: Router, mut stop: watch::Receiver<bool>) {
     let permits = Arc::new(Semaphore::new(limits::SOCKET_CONNECTIONS_MAX));
     let (alive, ended) = mpsc::channel(1);
     loop {
@@ -106,7 +107,7 @@ pub async fn serve_socket(listener: UnixListener, router: Router, mut stop: watc
             }
         };
         if let Err(reason) = peer_allowed(&stream) {
-            tracing::warn!(reason, "a connection to the admin socket was refused");
+            tracing::warn!(%reason, "a connection to the admin socket was refused");
             continue;
         }
         let (router, alive, stop) = (router.clone(), alive.clone(), stop.clone());
@@ -136,18 +137,20 @@ pub fn bind_socket(path: &Path) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-fn peer_allowed(stream: &UnixStream) -> Result<(), String> {
-    let peer = stream
-        .peer_cred()
-        .map_err(|error| format!("its peer credentials cannot be read: {error}"))?;
-    let own = rustix::process::geteuid().as_raw();
-    if peer.uid() == 0 || peer.uid() == own {
-        Ok(())
-    } else {
-        Err(format!(
-            "its user {} is neither root nor the node's own {own}",
-            peer.uid()
-        ))
+/// Why a client of the local socket is rejected.
+#[derive(Debug, thiserror::Error)]
+enum SocketPeerError {
+    #[error("its peer credentials cannot be read: {0}")]
+    Credentials(#[from] std::io::Error),
+    #[error("its user {peer} is neither root nor the node's own {own}")]
+    OtherUser { peer: u32, own: u32 },
+}
+
+fn peer_allowed(stream: &UnixStream) -> Result<(), SocketPeerError> {
+    let (peer, own) = (stream.peer_cred()?.uid(), rustix::process::geteuid().as_raw());
+    match peer == 0 || peer == own {
+        true => Ok(()),
+        false => Err(SocketPeerError::OtherUser { peer, own }),
     }
 }
 

@@ -1,8 +1,8 @@
 //! A cluster in one process for tests: the real catalog behind the port, members that answer or do not.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use argosy_cluster::{
@@ -11,6 +11,7 @@ use argosy_cluster::{
 };
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use zeroize::Zeroizing;
 
 use super::caller::Origin;
@@ -94,7 +95,7 @@ impl FakeCluster {
                 reason: "no quorum: 1 of 2 voters answers".to_owned(),
             });
         }
-        if let Some((seen, answer)) = self.seen.lock().unwrap().get(&request) {
+        if let Some((seen, answer)) = self.seen.lock().get(&request) {
             return if *seen == body {
                 Ok(answer.clone())
             } else {
@@ -103,7 +104,7 @@ impl FakeCluster {
         }
         // As in a real cluster, what is applied is decoded from the log.
         let command = Catalog::decode_command(&Catalog::encode_command(&command.clone().encode())).unwrap();
-        let mut state = self.state.lock().unwrap();
+        let mut state = self.state.lock();
         state.1 += 1;
         let revision = state.1;
         let context = ApplyContext {
@@ -111,7 +112,7 @@ impl FakeCluster {
             feature_level: self.feature_level.load(Ordering::SeqCst),
         };
         let argosy_cluster::Applied { outcome, changes } = state.0.apply(context, &command);
-        let mut rows = self.rows.lock().unwrap();
+        let mut rows = self.rows.lock();
         for change in changes {
             match change.value {
                 Some(value) => rows.insert(change.key, value.to_vec()),
@@ -122,7 +123,7 @@ impl FakeCluster {
         drop(state);
         self.revisions.send_replace(revision);
         let committed = Committed { revision, outcome };
-        self.seen.lock().unwrap().insert(request, (body, committed.clone()));
+        self.seen.lock().insert(request, (body, committed.clone()));
         if self.forgetful.load(Ordering::SeqCst) {
             let reason = "the leader broke off".to_owned();
             return Err(ProposeError::OutcomeUnknown { request, reason });
@@ -143,7 +144,7 @@ impl ClusterPort for FakeCluster {
     }
 
     fn view(&self) -> Arc<View> {
-        let state = self.state.lock().unwrap();
+        let state = self.state.lock();
         Arc::new(state.0.view(state.1))
     }
 
@@ -153,7 +154,7 @@ impl ClusterPort for FakeCluster {
 
     fn rows(&self, ask: RowsAsk) -> BoxFuture<'_, Result<Vec<Row>, ReadError>> {
         Box::pin(async move {
-            let mut rows = self.rows.lock().unwrap();
+            let mut rows = self.rows.lock();
             let inside = rows.iter().filter(|(key, _)| key.starts_with(&ask.prefix));
             let row = |(key, value): (&Vec<u8>, &Vec<u8>)| Row {
                 key: key.clone(),
@@ -183,7 +184,7 @@ impl ClusterPort for FakeCluster {
     fn linearize(&self, _deadline: Duration) -> BoxFuture<'_, Result<u64, ReadError>> {
         Box::pin(async move {
             if self.quorum.load(Ordering::SeqCst) {
-                Ok(self.state.lock().unwrap().1)
+                Ok(self.state.lock().1)
             } else {
                 let reason = "no leader is known".to_owned();
                 Err(ReadError { reason })
@@ -193,7 +194,7 @@ impl ClusterPort for FakeCluster {
 
     fn applied(&self, revision: u64, _deadline: Duration) -> BoxFuture<'_, Result<(), ReadError>> {
         Box::pin(async move {
-            let now = self.state.lock().unwrap().1;
+            let now = self.state.lock().1;
             if now >= revision {
                 Ok(())
             } else {
@@ -204,7 +205,7 @@ impl ClusterPort for FakeCluster {
     }
 
     fn status(&self) -> ClusterStatus {
-        let revision = self.state.lock().unwrap().1;
+        let revision = self.state.lock().1;
         let quorum = self.quorum.load(Ordering::SeqCst);
         ClusterStatus {
             cluster: "c".repeat(32),
@@ -217,7 +218,7 @@ impl ClusterPort for FakeCluster {
             last_log: revision,
             quorum,
             replicated: BTreeMap::new(),
-            members: self.members.lock().unwrap().clone(),
+            members: self.members.lock().clone(),
             feature_level: self.feature_level.load(Ordering::SeqCst),
             state_hash: String::new(),
             log_fsyncs: 0,
@@ -238,10 +239,13 @@ impl ClusterPort for FakeCluster {
         _deadline: Duration,
     ) -> BoxFuture<'_, Result<Bytes, PeerError>> {
         Box::pin(async move {
-            let peer = self.peers.lock().unwrap().get(&node).cloned();
+            let peer = self.peers.lock().get(&node).cloned();
             match peer {
                 None => Err(PeerError::Unreachable("connection refused".to_owned())),
-                Some(peer) => peer.call(NodeId(1), route, request).await.map_err(PeerError::Refused),
+                Some(peer) => peer
+                    .call(NodeId(1), route, request)
+                    .await
+                    .map_err(|error| PeerError::Refused(error.to_string())),
             }
         })
     }
@@ -251,7 +255,7 @@ impl ClusterPort for FakeCluster {
     }
 
     fn known_nodes(&self) -> BTreeMap<NodeId, String> {
-        let members = self.members.lock().unwrap();
+        let members = self.members.lock();
         let mut known: BTreeMap<_, _> = members.iter().map(|(id, member)| (*id, member.name.clone())).collect();
         known.insert(NodeId(7), "node-7".to_owned());
         known
@@ -260,7 +264,7 @@ impl ClusterPort for FakeCluster {
     fn remove_node(&self, node: NodeId) -> BoxFuture<'_, Result<(), NodeError>> {
         Box::pin(async move {
             // Node 7 stands for one whose removal stopped half-way.
-            if self.members.lock().unwrap().remove(&node).is_none() && node != NodeId(7) {
+            if self.members.lock().remove(&node).is_none() && node != NodeId(7) {
                 return Err(NodeError(format!("node {node} is not a member")));
             }
             if self.deposed.load(Ordering::SeqCst) {
@@ -353,8 +357,8 @@ impl Node {
         let enforced = Arc::new(Mutex::new(report));
         let ready = Arc::new(Mutex::new(Readiness::default()));
         let (report, readiness) = (enforced.clone(), ready.clone());
-        let peers = Peers::new(registry.clone(), Arc::new(move || report.lock().unwrap().clone()));
-        cluster.peers.lock().unwrap().insert(NodeId(1), peers);
+        let peers = Peers::new(registry.clone(), Arc::new(move || report.lock().clone()));
+        cluster.peers.lock().insert(NodeId(1), peers);
         let api = AdminApi::new(AdminParts {
             cluster: cluster.clone(),
             registry: registry.clone(),
@@ -362,8 +366,9 @@ impl Node {
             clock: clock.clone(),
             node: "node-1".to_owned(),
             health: NodeHealth {
-                ready: Arc::new(move || readiness.lock().unwrap().clone()),
+                ready: Arc::new(move || readiness.lock().clone()),
                 metrics: Arc::new(|| "argosy_up 1\n".to_owned()),
+                workers: Arc::new(|| serde_json::json!([])),
             },
             banned: {
                 let (cluster, clock) = (cluster.clone(), clock.clone());
@@ -374,6 +379,9 @@ impl Node {
                 })
             },
         });
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            runtime.spawn(api.follower.clone().run());
+        }
         Self {
             cluster,
             registry,

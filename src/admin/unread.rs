@@ -4,7 +4,7 @@
 //! Reading a body that is wanted is left to `query`.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use axum::body::Body;
@@ -12,6 +12,7 @@ use bytes::Bytes;
 use http::{HeaderValue, Request, Response, Version, header};
 use http_body_util::BodyExt;
 use hyper::body::{Body as _, Frame, Incoming, SizeHint};
+use parking_lot::Mutex;
 
 use super::limits::{UNREAD_BYTES_MAX, UNREAD_DEADLINE};
 
@@ -46,7 +47,7 @@ pub fn lend(request: Request<Incoming>) -> (Request<Body>, Unread) {
 impl Unread {
     /// Reads what was left, up to a bound, before the answer goes out.
     pub async fn settle<B>(self, mut answer: Response<B>) -> Response<B> {
-        let left = self.left.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let left = self.left.lock().take();
         let Some(body) = left else { return answer };
         let read = tokio::time::timeout(UNREAD_DEADLINE, read_to_end(body));
         // Asked for it now, such a peer would send what nobody wants.
@@ -99,7 +100,7 @@ impl hyper::body::Body for Lent {
 impl Drop for Lent {
     fn drop(&mut self) {
         if let Some(body) = self.body.take().filter(|body| !body.is_end_stream()) {
-            *self.left.lock().unwrap_or_else(PoisonError::into_inner) = Some(body);
+            *self.left.lock() = Some(body);
         }
     }
 }

@@ -4,11 +4,11 @@
 //! `routes::watch`.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 
 use super::limits;
 use super::port::ClusterPort;
@@ -75,7 +75,7 @@ impl Changes {
 
     /// What was changed after `revision`, oldest first, each object once, and up to which revision that tells.
     pub fn since(&self, revision: u64) -> Result<(Vec<(u64, ObjectKey)>, u64), TooOld> {
-        let ring = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
+        let ring = self.ring.lock();
         if revision < ring.complete_after {
             return Err(TooOld {
                 oldest: ring.complete_after,
@@ -113,7 +113,7 @@ impl Changes {
         // What came and went since the last look: who listed in between, here or at another node, knows it.
         changed.extend(gone.into_iter().map(|(key, revision)| (revision, key)));
         changed.sort_by_key(|(revision, _)| *revision);
-        let mut ring = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ring = self.ring.lock();
         if !is_whole {
             ring.entries.clear();
             ring.complete_after = after.revision;
@@ -130,31 +130,39 @@ impl Changes {
     }
 }
 
-/// Records what changes until it is dropped.
-pub struct Follower(JoinHandle<()>);
-
-impl Drop for Follower {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
+/// Records the changes of the catalog for watchers.
+pub struct Follower {
+    /// The changes recorded so far.
+    pub changes: Arc<Changes>,
+    cluster: Arc<dyn ClusterPort>,
+    revisions: watch::Receiver<u64>,
+    /// The last recorded view. A restarted [`Follower::run`] resumes from it, so no change is lost.
+    recorded: arc_swap::ArcSwap<View>,
 }
 
-/// Begins to record; must be called on the async runtime.
-pub fn follow(cluster: Arc<dyn ClusterPort>) -> (Arc<Changes>, Follower) {
-    let mut revisions = cluster.revisions();
-    let mut before = cluster.view();
-    let changes = Arc::new(Changes::new(before.revision));
-    let recorded = changes.clone();
-    let task = tokio::spawn(async move {
+impl Follower {
+    /// Creates a follower that starts at the current revision.
+    pub fn new(cluster: Arc<dyn ClusterPort>) -> Self {
+        let (revisions, view) = (cluster.revisions(), cluster.view());
+        Self {
+            changes: Arc::new(Changes::new(view.revision)),
+            cluster,
+            revisions,
+            recorded: view.into(),
+        }
+    }
+
+    /// Records changes for as long as the cluster publishes them.
+    pub async fn run(self: Arc<Self>) {
+        let mut revisions = self.revisions.clone();
         while revisions.changed().await.is_ok() {
-            let after = cluster.view();
-            recorded.record(&before, &after);
-            before = after;
-            // Where changes come faster, several are looked at together.
+            let view = self.cluster.view();
+            self.changes.record(&self.recorded.load(), &view);
+            self.recorded.store(view);
+            // Batches changes that arrive in quick succession.
             tokio::time::sleep(limits::WATCH_PAUSE).await;
         }
-    });
-    (changes, Follower(task))
+    }
 }
 
 #[cfg(test)]
@@ -243,6 +251,6 @@ mod tests {
         }
         assert_eq!(changes.since(5).unwrap_err(), TooOld { oldest: 10 });
         assert_eq!(changes.since(10).unwrap().0.len(), 1);
-        assert_eq!(changes.ring.lock().unwrap().entries.len(), limits::WATCH_CHANGES_MAX);
+        assert_eq!(changes.ring.lock().entries.len(), limits::WATCH_CHANGES_MAX);
     }
 }

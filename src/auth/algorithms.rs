@@ -18,6 +18,19 @@ use std::collections::BTreeSet;
 
 use crate::catalog::{SshPolicy, SshSettings};
 
+/// An SSH algorithm that cannot be offered. The message follows a field name.
+#[derive(Debug, thiserror::Error)]
+enum AlgorithmError {
+    #[error("names `{0}`, which is always on; leave it out")]
+    AlwaysOn(String),
+    #[error("names `{0}`, which is too weak; for a partner that has nothing else set `legacy_dsa`")]
+    Dsa(String),
+    #[error("names `{name}`, which is too weak to be offered; known are {known}")]
+    Weak { name: String, known: String },
+    #[error("names `{name}`, which is not known here; known are {known}")]
+    Unknown { name: String, known: String },
+}
+
 /// The name of a DSA signature.
 pub const DSA: &str = "ssh-dss";
 
@@ -198,7 +211,7 @@ pub fn check(settings: &SshSettings, host_keys: &[&str]) -> Result<(), Unfit> {
         };
         let mut seen = BTreeSet::new();
         for name in list.own(settings) {
-            admissible(list, name, settings.legacy_dsa).map_err(unfit)?;
+            admissible(list, name, settings.legacy_dsa).map_err(|error| unfit(error.to_string()))?;
             if !seen.insert(name) {
                 return Err(unfit(format!(
                     "names `{name}` twice; each counts once, the first the most preferred"
@@ -249,7 +262,7 @@ fn rsa_agrees(settings: &SshSettings, host_keys: &[&str]) -> Result<(), Unfit> {
     Ok(())
 }
 
-fn admissible(list: List, name: &str, legacy_dsa: bool) -> Result<(), String> {
+fn admissible(list: List, name: &str, legacy_dsa: bool) -> Result<(), AlgorithmError> {
     if list.known().contains(&name) || name == DSA && list == List::Signatures && legacy_dsa {
         return Ok(());
     }
@@ -258,12 +271,10 @@ fn admissible(list: List, name: &str, legacy_dsa: bool) -> Result<(), String> {
         .iter()
         .any(|prefix| name.starts_with(prefix))
     {
-        return Err(format!("names `{shown}`, which is always on; leave it out"));
+        return Err(AlgorithmError::AlwaysOn(shown));
     }
     if name == DSA && list == List::Signatures {
-        return Err(format!(
-            "names `{shown}`, which is too weak; for a partner that has nothing else set `legacy_dsa`"
-        ));
+        return Err(AlgorithmError::Dsa(shown));
     }
     let weak = ["none", "clear", DSA, "ssh-rsa"].contains(&name)
         || [
@@ -279,15 +290,12 @@ fn admissible(list: List, name: &str, legacy_dsa: bool) -> Result<(), String> {
         ]
         .iter()
         .any(|part| name.contains(part));
-    let why = if weak {
-        "is too weak to be offered"
+    let (name, known) = (shown, list.known().join(", "));
+    Err(if weak {
+        AlgorithmError::Weak { name, known }
     } else {
-        "is not known here"
-    };
-    Err(format!(
-        "names `{shown}`, which {why}; known are {}",
-        list.known().join(", ")
-    ))
+        AlgorithmError::Unknown { name, known }
+    })
 }
 
 fn policy_word(policy: SshPolicy) -> &'static str {

@@ -14,34 +14,45 @@ use ipnet::IpNet;
 use russh::keys::ssh_key::certificate::CertType;
 use russh::keys::{Algorithm, Certificate, HashAlg, PublicKey};
 
+use super::Refused;
 use super::keys;
+use super::keys::SshKeyError;
 use super::limits::{CERTIFICATE_PRINCIPALS_MAX, CERTIFICATE_TEXT_BYTES_MAX, PRINCIPALS_TOLD_MAX};
 use crate::catalog::{Account, Authority, AuthorityKind, View};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 use crate::session::CertifiedKey;
 
+/// An unacceptable signature on an OpenSSH certificate. The message follows a field name.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum SshSignatureError {
+    #[error("is signed with {0}, which is too weak; sign with Ed25519, ECDSA or RSA and SHA-2")]
+    WeakAlgorithm(Algorithm),
+    #[error("is signed by a weak authority: {0}")]
+    WeakAuthority(#[source] SshKeyError),
+    #[error("is not signed by the authority that it names")]
+    Invalid,
+}
+
 /// Takes what a session is judged by out of a certificate, or says why it lets nobody in anywhere.
-pub(super) fn read(certificate: &Certificate) -> Result<CertifiedKey, String> {
+pub(super) fn read(certificate: &Certificate) -> Result<CertifiedKey, Refused> {
     if certificate.cert_type() != CertType::User {
-        return Err("the certificate is a host's, not a user's".to_owned());
+        return Err(Refused::HostCertificate);
     }
-    signed_well(certificate).map_err(|reason| format!("the certificate {reason}"))?;
+    signed_well(certificate).map_err(Refused::CertificateSignature)?;
     let key = PublicKey::new(certificate.public_key().clone(), "");
-    keys::admit(&key, false).map_err(|reason| format!("of the certificate: {reason}"))?;
+    keys::admit(&key, false).map_err(Refused::CertificateKey)?;
     let principals = certificate.valid_principals();
     if principals.is_empty() {
-        return Err("the certificate names no principal, so it would be anybody's".to_owned());
+        return Err(Refused::NoPrincipal);
     }
     let too_long = |text: &str| text.len() > CERTIFICATE_TEXT_BYTES_MAX;
     if principals.len() > CERTIFICATE_PRINCIPALS_MAX
         || principals.iter().any(|principal| too_long(principal))
         || too_long(certificate.key_id())
     {
-        return Err(format!(
-            "the certificate is too big: at most {CERTIFICATE_PRINCIPALS_MAX} principals and \
-             {CERTIFICATE_TEXT_BYTES_MAX} bytes each, and the same for its id"
-        ));
+        return Err(Refused::CertificateTooLarge);
     }
     Ok(CertifiedKey {
         authority_key: keys::admit(&PublicKey::new(certificate.signature_key().clone(), ""), false)?,
@@ -57,22 +68,18 @@ pub(super) fn read(certificate: &Certificate) -> Result<CertifiedKey, String> {
 }
 
 /// Refuses a signature of the authority that is weak, or by a weak key, or wrong. A clause: `is signed ...`.
-pub(super) fn signed_well(certificate: &Certificate) -> Result<(), String> {
+pub(super) fn signed_well(certificate: &Certificate) -> Result<(), SshSignatureError> {
     let algorithm = certificate.signature().algorithm();
     let weak = matches!(
         algorithm,
         Algorithm::Dsa | Algorithm::Other(_) | Algorithm::Rsa { hash: None }
     );
     if weak {
-        return Err(format!(
-            "is signed with {algorithm}, which is too weak; sign with Ed25519, ECDSA or RSA and SHA-2"
-        ));
+        return Err(SshSignatureError::WeakAlgorithm(algorithm));
     }
     keys::admit(&PublicKey::new(certificate.signature_key().clone(), ""), false)
-        .map_err(|reason| format!("is signed by a weak authority: {reason}"))?;
-    certificate
-        .verify_signature()
-        .map_err(|_| "is not signed by the authority that it names".to_owned())
+        .map_err(SshSignatureError::WeakAuthority)?;
+    certificate.verify_signature().map_err(|_| SshSignatureError::Invalid)
 }
 
 /// Seconds of a certificate as a moment; `None`: beyond all time, which the format uses for "without end".
@@ -82,7 +89,7 @@ pub(super) fn moment(seconds: u64) -> Option<UnixMillis> {
 }
 
 /// The critical options, all of which must be understood.
-fn sources(certificate: &Certificate) -> Result<Option<Vec<IpNet>>, String> {
+fn sources(certificate: &Certificate) -> Result<Option<Vec<IpNet>>, Refused> {
     let mut sources = None;
     for (option, value) in certificate.critical_options().iter() {
         match option.as_str() {
@@ -94,17 +101,15 @@ fn sources(certificate: &Certificate) -> Result<Option<Vec<IpNet>>, String> {
                         .ok()
                 };
                 let networks: Option<Vec<IpNet>> = value.split(',').map(network).collect();
-                let reason = || "the certificate's source-address is not a list of networks".to_owned();
-                sources = Some(networks.ok_or_else(reason)?);
+
+                sources = Some(networks.ok_or(Refused::InvalidSourceAddress)?);
             }
             "force-command" => {
-                return Err("the certificate forces a command, and this service runs none".to_owned());
+                return Err(Refused::ForcedCommand);
             }
             other => {
                 let shown = super::shown_claim(other);
-                return Err(format!(
-                    "the certificate has the critical option `{shown}`, which is not known here"
-                ));
+                return Err(Refused::UnknownCriticalOption(shown));
             }
         }
     }
@@ -119,7 +124,7 @@ pub(super) fn holds(
     account: (&Name, &Account),
     certified: &CertifiedKey,
     (from, now): (IpAddr, UnixMillis),
-) -> Result<(), String> {
+) -> Result<(), Refused> {
     let Some(service) = view.services.get(service) else {
         return Ok(());
     };
@@ -131,16 +136,16 @@ pub(super) fn holds(
         })
         .peekable();
     if signers.peek().is_none() {
-        return Err("the service does not trust the certificate's authority".to_owned());
+        return Err(Refused::UntrustedAuthority);
     }
     for authority in signers {
         not_revoked(authority, certified)?;
     }
     if now < certified.valid_after {
-        return Err("the certificate is not valid yet".to_owned());
+        return Err(Refused::CertificateNotYetValid);
     }
     if certified.valid_before.is_some_and(|end| end <= now) {
-        return Err("the certificate has expired".to_owned());
+        return Err(Refused::CertificateExpired);
     }
     let (name, account) = account;
     let admits = |principal: &String| {
@@ -151,12 +156,12 @@ pub(super) fn holds(
         }
     };
     if !certified.principals.iter().any(admits) {
-        return Err(for_others(name, account, certified));
+        return Err(Refused::WrongPrincipal(for_others(name, account, certified)));
     }
     let from = from.to_canonical();
     let inside = |networks: &Vec<IpNet>| networks.iter().any(|network| network.contains(&from));
     if !certified.sources.as_ref().is_none_or(inside) {
-        return Err(format!("the certificate may not be used from {from}"));
+        return Err(Refused::CertificateNetwork(from));
     }
     Ok(())
 }
@@ -173,7 +178,7 @@ fn for_others(name: &Name, account: &Account, certified: &CertifiedKey) -> Strin
     )
 }
 
-fn not_revoked(authority: &Authority, certified: &CertifiedKey) -> Result<(), String> {
+fn not_revoked(authority: &Authority, certified: &CertifiedKey) -> Result<(), Refused> {
     let what = if authority.revoked_serials.contains(&certified.serial) {
         "serial number"
     } else if authority.revoked_ids.contains(&certified.key_id) {
@@ -183,7 +188,7 @@ fn not_revoked(authority: &Authority, certified: &CertifiedKey) -> Result<(), St
     } else {
         return Ok(());
     };
-    Err(format!("the certificate's {what} is revoked"))
+    Err(Refused::SshCertificateRevoked(what))
 }
 
 #[cfg(test)]

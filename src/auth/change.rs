@@ -30,27 +30,18 @@ pub enum Proven {
 }
 
 /// Why a password was not changed.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotChanged {
     /// The old one does not prove anything; for the journal, not for the peer.
+    #[error(transparent)]
     Refused(Refused),
     /// The new one breaks these rules, each a clause that may be shown to the peer; it can try another.
+    #[error("the new password {}", .0.join("; it "))]
     Rules(Vec<String>),
     /// It could not be tried, or it is not known whether it was done; for the journal.
+    #[error("{0}")]
     Unavailable(String),
 }
-
-impl std::fmt::Display for NotChanged {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Refused(refused) => refused.fmt(f),
-            Self::Rules(complaints) => write!(f, "the new password {}", complaints.join("; it ")),
-            Self::Unavailable(reason) => f.write_str(reason),
-        }
-    }
-}
-
-impl std::error::Error for NotChanged {}
 
 /// What a password comes with when it is to be changed.
 #[derive(Debug, Clone, Copy)]
@@ -85,26 +76,18 @@ pub struct OwnChange {
 }
 
 /// Why an account's change of itself was not written.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotWritten {
     /// The account was changed since it was read: read it again.
+    #[error("the account was changed meanwhile")]
     Stale,
     /// It was refused; why.
+    #[error("{0}")]
     Refused(String),
     /// It is not known whether it was.
+    #[error("{0}")]
     Unknown(String),
 }
-
-impl std::fmt::Display for NotWritten {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Stale => f.write_str("the account was changed meanwhile"),
-            Self::Refused(reason) | Self::Unknown(reason) => f.write_str(reason),
-        }
-    }
-}
-
-impl std::error::Error for NotWritten {}
 
 /// Writes what an account changes of itself into the catalog. The node implements it, and so do tests.
 pub trait ChangeOwnAccount: Send + Sync {
@@ -118,9 +101,7 @@ impl Authenticator {
     pub fn may_change(&self, proof: &Principal, also: &Beside<'_>) -> Result<(), Refused> {
         match self.join(also.before, proof.clone(), also.service, also.peer.ip())? {
             Joined::Enough(_) => Ok(()),
-            Joined::Partly(..) => Err(Refused::because(
-                "the password must be changed, and before that the account's key be proven",
-            )),
+            Joined::Partly(..) => Err(Refused::PasswordChangeNeedsKey),
         }
     }
 
@@ -170,7 +151,7 @@ impl Authenticator {
         let hashed = self.inner.pool.hash(from, bytes).await;
         let hash = hashed
             .ok_or_else(|| unavailable("too many passwords wait to be hashed"))?
-            .map_err(|reason| NotChanged::Rules(vec![reason]))?;
+            .map_err(|reason| NotChanged::Rules(vec![reason.to_string()]))?;
         let before = account.spec.password.as_ref();
         let credential = Credential::Password {
             hash_digest: password::digest(&hash.0),

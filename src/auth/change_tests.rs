@@ -1,5 +1,7 @@
-use std::sync::{Mutex, Weak};
+use std::sync::Weak;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use super::*;
 use crate::auth::hash_password;
@@ -20,17 +22,17 @@ struct Catalog {
 impl ChangeOwnAccount for Catalog {
     fn change(&self, change: OwnChange) -> BoxFuture<'_, Result<(), NotWritten>> {
         Box::pin(async move {
-            self.asked.lock().unwrap().push(change.clone());
+            self.asked.lock().push(change.clone());
             if self.refuses {
                 return Err(NotWritten::Unknown("there is no leader".to_owned()));
             }
             let shared = self.view.upgrade().unwrap();
-            let mut view = View::clone(&shared.lock().unwrap());
+            let mut view = View::clone(&shared.lock());
             let mut object = Object::clone(&view.accounts.get(&change.account).unwrap());
             object.spec = change.spec;
             object.revision += 1;
             view.accounts.insert(change.account, Arc::new(object));
-            *shared.lock().unwrap() = Arc::new(view);
+            *shared.lock() = Arc::new(view);
             Ok(())
         })
     }
@@ -106,12 +108,12 @@ async fn a_password_that_must_be_changed_lets_in_only_after_it_was() {
     let plain = world
         .authenticator
         .password("alice", text("first secret"), &service, HERE);
-    assert!(plain.await.unwrap_err().reason.contains("must be changed"));
+    assert!(plain.await.unwrap_err().to_string().contains("must be changed"));
 
     let principal = world.change("first secret", "second secret").await.unwrap();
     assert_eq!(world.prove("second secret").await, Ok(Proven::SignedIn(principal)));
     assert!(world.prove("first secret").await.is_err());
-    let asked = catalog.asked.lock().unwrap();
+    let asked = catalog.asked.lock();
     let [change] = asked.as_slice() else {
         panic!("{asked:?}")
     };
@@ -181,10 +183,10 @@ async fn a_new_password_keeps_every_rule_and_is_none_of_the_former() {
             other => panic!("{new}: {other:?}"),
         }
     }
-    assert!(catalog.asked.lock().unwrap().is_empty());
+    assert!(catalog.asked.lock().is_empty());
     // The rules keep one: the one before that may come again.
     world.change("the present one", "two before").await.unwrap();
-    let asked = catalog.asked.lock().unwrap();
+    let asked = catalog.asked.lock();
     assert_eq!(asked[0].spec.password_state.former.len(), 1);
 }
 
@@ -207,7 +209,7 @@ async fn where_a_key_must_be_proven_too_the_password_alone_changes_nothing() {
     let parsed = public.parse().unwrap();
     let proven = world.authenticator.key("alice", &parsed, &service, HERE).unwrap();
     let refused = |changed: Result<Principal, NotChanged>, word: &str| match changed {
-        Err(NotChanged::Refused(refused)) => assert!(refused.reason.contains(word), "{refused}"),
+        Err(NotChanged::Refused(refused)) => assert!(refused.to_string().contains(word), "{refused}"),
         other => panic!("{other:?}"),
     };
     refused(world.change("first secret", "second secret").await, "key be proven");
@@ -226,7 +228,7 @@ async fn where_a_key_must_be_proven_too_the_password_alone_changes_nothing() {
     });
     let late = world.change_with(Some(&proven), "first secret", "second secret").await;
     refused(late, "key");
-    assert!(catalog.asked.lock().unwrap().is_empty());
+    assert!(catalog.asked.lock().is_empty());
     world.put(account);
     let changed = world.change_with(Some(&proven), "first secret", "second secret").await;
     assert_eq!(changed.unwrap().account.as_str(), "alice");
@@ -244,7 +246,7 @@ async fn an_account_does_not_fill_the_history_with_new_passwords() {
         Err(NotChanged::Rules(complaints)) => assert!(complaints[0].contains("within an hour"), "{complaints:?}"),
         other => panic!("{other:?}"),
     }
-    assert_eq!(catalog.asked.lock().unwrap().len(), 1);
+    assert_eq!(catalog.asked.lock().len(), 1);
 }
 
 #[tokio::test]
@@ -254,7 +256,7 @@ async fn a_wrong_proof_and_a_cluster_that_does_not_answer_change_nothing() {
         world.change("wrong", "another secret").await,
         Err(NotChanged::Refused(_))
     ));
-    assert!(catalog.asked.lock().unwrap().is_empty());
+    assert!(catalog.asked.lock().is_empty());
     assert!(matches!(
         world.change("a secret", "another secret").await,
         Err(NotChanged::Unavailable(_))
@@ -272,9 +274,7 @@ async fn a_node_without_a_confirmed_leader_lets_nobody_in_once_it_is_stale() {
     let age = Arc::new(Mutex::new(Duration::ZERO));
     let world = World::with(with_password("a secret"));
     let source = age.clone();
-    world
-        .authenticator
-        .refuse_when_older(Arc::new(move || *source.lock().unwrap()));
+    world.authenticator.refuse_when_older(Arc::new(move || *source.lock()));
     let limit = |seconds: Option<u64>| {
         world.settings(Settings {
             login_delay: TimeSpan::millis(0),
@@ -282,7 +282,7 @@ async fn a_node_without_a_confirmed_leader_lets_nobody_in_once_it_is_stale() {
             ..Settings::default()
         });
     };
-    *age.lock().unwrap() = Duration::from_secs(61);
+    *age.lock() = Duration::from_secs(61);
     assert!(world.prove("a secret").await.is_ok(), "no limit is set");
     limit(Some(60));
     assert!(
@@ -290,11 +290,11 @@ async fn a_node_without_a_confirmed_leader_lets_nobody_in_once_it_is_stale() {
             .prove("a secret")
             .await
             .unwrap_err()
-            .reason
+            .to_string()
             .contains("confirmed leader")
     );
     assert!(world.authenticator.fresh().is_err());
-    *age.lock().unwrap() = Duration::from_secs(60);
+    *age.lock() = Duration::from_secs(60);
     assert!(world.prove("a secret").await.is_ok());
     let _ = account();
 }

@@ -32,21 +32,21 @@ impl Authenticator {
         if shown.is_empty() {
             return Ok(None);
         }
-        let shown: Result<Vec<_>, String> = shown.iter().map(|der| Certificate::read(der)).collect();
-        let shown = shown.map_err(|reason| Refused::because(format!("the certificate {reason}")))?;
+        let shown: Result<Vec<_>, _> = shown.iter().map(|der| Certificate::read(der)).collect();
+        let shown = shown.map_err(Refused::InvalidCertificate)?;
         let view = (self.inner.views)();
         let Some(object) = view.services.get(service) else {
-            return Err(Refused::because("the service is gone"));
+            return Err(Refused::ServiceRemoved);
         };
         let authorities: Vec<_> = trusted_by(&view, &object.spec).collect();
         let anchors = authorities
             .iter()
             .flat_map(|(name, authority)| authority.certificates.iter().map(move |anchor| (*name, anchor)));
-        let certificate = ClientCertificate::find(&shown, anchors).map_err(Refused::because)?;
+        let certificate = ClientCertificate::find(&shown, anchors)?;
         let now = self.inner.clock.now();
-        trusted(&view, service, &certificate, now).map_err(Refused::because)?;
+        trusted(&view, service, &certificate, now)?;
         let authorities = authorities.iter().map(|(_, authority)| *authority);
-        judged_by_fresh_lists(authorities, &certificate, now).map_err(Refused::because)?;
+        judged_by_fresh_lists(authorities, &certificate, now)?;
         Ok(Some(Arc::new(certificate)))
     }
 
@@ -76,7 +76,7 @@ impl Authenticator {
         (service, from): (&Name, IpAddr),
     ) -> String {
         match self.client_certificate(claimed, certificate, service, from) {
-            Err(refused) if refused.reason != reason => format!("{reason}; by certificate: {refused}"),
+            Err(refused) if refused.to_string() != reason => format!("{reason}; by certificate: {refused}"),
             _ => reason,
         }
     }
@@ -89,9 +89,7 @@ impl Authenticator {
             service.spec.kind.is_tls() && service.spec.tls.client_certificates == ClientCertificates::Required
         });
         if required && !principal.credential.has_client_certificate() {
-            return Err(Refused::because(
-                "the service requires a client certificate, and the connection has shown none",
-            ));
+            return Err(Refused::ClientCertificateRequired);
         }
         Ok(())
     }
@@ -99,7 +97,7 @@ impl Authenticator {
     /// Whether this certificate may still be used with `service`, by the latest view.
     pub fn still_trusts(&self, certificate: &ClientCertificate, service: &Name) -> Result<(), Refused> {
         let view = (self.inner.views)();
-        trusted(&view, service, certificate, self.inner.clock.now()).map_err(Refused::because)
+        trusted(&view, service, certificate, self.inner.clock.now())
     }
 }
 
@@ -122,12 +120,12 @@ pub(super) fn trusted(
     service: &Name,
     certificate: &ClientCertificate,
     now: UnixMillis,
-) -> Result<(), String> {
+) -> Result<(), Refused> {
     let Some(service) = view.services.get(service) else {
         return Ok(());
     };
     if service.spec.tls.client_certificates == ClientCertificates::Off {
-        return Err("the service takes no client certificates".to_owned());
+        return Err(Refused::ClientCertificatesOff);
     }
     let authorities: Vec<&Authority> = trusted_by(view, &service.spec)
         .map(|(_, authority)| authority)
@@ -142,17 +140,17 @@ pub(super) fn trusted(
     let is_trusted = anchors.peek().is_some();
     // One that is trusted by itself may be revoked by another above it.
     if certificate.path.iter().any(is_revoked) || (is_trusted && anchors.all(|anchor| is_taken_back(anchor, lists()))) {
-        return Err("the certificate, or one above it, is revoked".to_owned());
+        return Err(Refused::CertificateRevoked);
     }
     if !is_trusted {
-        return Err("the service does not trust the certificate's authority".to_owned());
+        return Err(Refused::UntrustedAuthority);
     }
     if now < certificate.not_before {
-        return Err("the certificate is not valid yet".to_owned());
+        return Err(Refused::CertificateNotYetValid);
     }
     // The second that it names is the last one.
     if now.0 >= certificate.not_after.0.saturating_add(1000) {
-        return Err("the certificate has expired".to_owned());
+        return Err(Refused::CertificateExpired);
     }
     Ok(())
 }
@@ -163,11 +161,11 @@ fn judged_by_fresh_lists<'a>(
     authorities: impl Iterator<Item = &'a Authority>,
     certificate: &ClientCertificate,
     now: UnixMillis,
-) -> Result<(), String> {
+) -> Result<(), Refused> {
     let judges = |list: &[u8]| certificate.path.iter().any(|(issuer, _)| issuer.as_slice() == list);
     let mut due = authorities.flat_map(Authority::lists_due);
     if due.any(|(issuer, due)| due < now && judges(issuer)) {
-        return Err("a revocation list of the certificate's issuer is older than it promised to be".to_owned());
+        return Err(Refused::StaleCrl);
     }
     Ok(())
 }
@@ -178,7 +176,7 @@ pub(super) fn still_shown(
     service: &Name,
     certificate: &ClientCertificate,
     now: UnixMillis,
-) -> Result<(), String> {
+) -> Result<(), Refused> {
     let asked = view.services.get(service);
     match asked.map(|service| service.spec.tls.client_certificates) {
         None | Some(ClientCertificates::Off) => Ok(()),
@@ -187,14 +185,11 @@ pub(super) fn still_shown(
 }
 
 /// Whether the account names this certificate.
-pub(super) fn lets_in(account: &Account, certificate: &ClientCertificate) -> Result<(), String> {
+pub(super) fn lets_in(account: &Account, certificate: &ClientCertificate) -> Result<(), Refused> {
     let named = account.certificates.iter().any(|rule| rule.takes(certificate));
-    named.then_some(()).ok_or_else(|| {
-        format!(
-            "the certificate of {} does not let this account in",
-            certificate.subject
-        )
-    })
+    named
+        .then_some(())
+        .ok_or_else(|| Refused::WrongSubject(certificate.subject.clone()))
 }
 
 #[cfg(test)]

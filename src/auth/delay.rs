@@ -3,9 +3,9 @@
 //! Closing a connection after too many tries is left to the protocols; sharing the counts between nodes, to `throttle`.
 
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::limits::{CLAIM_CHARS_MAX, FAILURES_MAX};
@@ -74,7 +74,7 @@ impl Default for Failures {
 
 impl Failures {
     fn lock(&self) -> MutexGuard<'_, Table<Whose, Count>> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock()
     }
 
     /// How long the next try has to wait: the longest of what all of `concerned` have earned.

@@ -11,6 +11,36 @@ use super::shown_claim;
 use crate::catalog::limits::KEY_BYTES_MAX;
 use crate::clock::UnixMillis;
 
+/// An invalid host key or host certificate. The message follows a field name.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum HostIdentityError {
+    #[error("is no OpenSSH private key: {0}")]
+    InvalidPrivateKey(#[source] russh::keys::ssh_key::Error),
+    #[error("has an unreadable certificate: {0}")]
+    InvalidStoredCertificate(#[source] russh::keys::ssh_key::Error),
+    #[error("has {0} bytes, over the limit of {KEY_BYTES_MAX}")]
+    TooLarge(usize),
+    #[error("is no OpenSSH certificate, one line as in a `-cert.pub` file: {0}")]
+    InvalidCertificate(#[source] russh::keys::ssh_key::Error),
+    #[error("is a user's certificate; sign the host key with `ssh-keygen -h`")]
+    UserCertificate,
+    #[error("belongs to an unreadable host key: {0}")]
+    InvalidPublicKey(#[source] russh::keys::ssh_key::Error),
+    #[error("certifies another key than this host key; sign the `public` that is shown here")]
+    KeyMismatch,
+    #[error("has ended; sign the host key again")]
+    Expired,
+    #[error("is not valid yet; set it once it is, or sign the host key again with `-V -5m:+52w`")]
+    NotYetValid,
+    #[error("has critical options, for which clients refuse it; sign the host key without `-O`")]
+    CriticalOptions,
+    #[error("cannot be written: {0}")]
+    Encode(#[source] russh::keys::ssh_key::Error),
+    #[error(transparent)]
+    Signature(#[from] super::SshSignatureError),
+}
+
 /// A host key in use.
 #[derive(Debug)]
 pub struct HostIdentity {
@@ -28,12 +58,10 @@ impl HostIdentity {
 
     /// Reads what the catalog holds: a private key in OpenSSH's PEM form, a certificate as
     /// [`parse_host_certificate`] gives it. A certificate that cannot be read is an error: nothing is left out silently.
-    pub fn parse(pem: &str, certificate: Option<&str>) -> Result<Self, String> {
-        let key = PrivateKey::from_openssh(pem).map_err(|error| format!("is no OpenSSH private key: {error}"))?;
+    pub fn parse(pem: &str, certificate: Option<&str>) -> Result<Self, HostIdentityError> {
+        let key = PrivateKey::from_openssh(pem).map_err(HostIdentityError::InvalidPrivateKey)?;
         let certificate = certificate
-            .map(|line| {
-                Certificate::from_openssh(line).map_err(|error| format!("has an unreadable certificate: {error}"))
-            })
+            .map(|line| Certificate::from_openssh(line).map_err(HostIdentityError::InvalidStoredCertificate))
             .transpose()?;
         Ok(Self { key, certificate })
     }
@@ -67,34 +95,33 @@ pub fn parse_host_certificate(
     public: &str,
     now: UnixMillis,
     may_have_ended: bool,
-) -> Result<String, String> {
+) -> Result<String, HostIdentityError> {
     if line.len() > KEY_BYTES_MAX {
-        return Err(format!("has {} bytes, over the limit of {KEY_BYTES_MAX}", line.len()));
+        return Err(HostIdentityError::TooLarge(line.len()));
     }
-    let mut certificate = Certificate::from_openssh(line.trim())
-        .map_err(|error| format!("is no OpenSSH certificate, one line as in a `-cert.pub` file: {error}"))?;
+    let mut certificate = Certificate::from_openssh(line.trim()).map_err(HostIdentityError::InvalidCertificate)?;
     if certificate.cert_type() != CertType::Host {
-        return Err("is a user's certificate; sign the host key with `ssh-keygen -h`".to_owned());
+        return Err(HostIdentityError::UserCertificate);
     }
-    let key = PublicKey::from_openssh(public).map_err(|error| format!("belongs to an unreadable host key: {error}"))?;
+    let key = PublicKey::from_openssh(public).map_err(HostIdentityError::InvalidPublicKey)?;
     if key.key_data() != certificate.public_key() {
-        return Err("certifies another key than this host key; sign the `public` that is shown here".to_owned());
+        return Err(HostIdentityError::KeyMismatch);
     }
     signed_well(&certificate)?;
     let end = moment(certificate.valid_before());
     if !may_have_ended && end.is_some_and(|end| end <= now) {
-        return Err("has ended; sign the host key again".to_owned());
+        return Err(HostIdentityError::Expired);
     }
     // It would take the place of the one that clients accept.
     if moment(certificate.valid_after()).is_none_or(|start| now < start) {
-        return Err("is not valid yet; set it once it is, or sign the host key again with `-V -5m:+52w`".to_owned());
+        return Err(HostIdentityError::NotYetValid);
     }
     if !certificate.critical_options().is_empty() {
-        return Err("has critical options, for which clients refuse it; sign the host key without `-O`".to_owned());
+        return Err(HostIdentityError::CriticalOptions);
     }
     certificate.set_comment("");
     certificate
         .to_openssh()
         .map(|text| text.trim_end().to_owned())
-        .map_err(|error| format!("cannot be written: {error}"))
+        .map_err(HostIdentityError::Encode)
 }

@@ -5,15 +5,27 @@
 use crate::catalog::Hours;
 use crate::clock::UnixMillis;
 
+/// The reason why access is not allowed at this time.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum HoursError {
+    #[error("it is outside of the allowed hours")]
+    Outside,
+    #[error("the time zone `{0}` is not known on this node")]
+    UnknownZone(String),
+    #[error("the clock of this node is out of range")]
+    ClockOutOfRange,
+}
+
 const MINUTES_OF_HOUR: u16 = 60;
 
 /// Whether `now` lies within one of `hours`; none: always. An error says what stands against it: a zone that this
 /// node does not know keeps everybody out rather than letting everybody in.
-pub(super) fn within(hours: &[Hours], now: UnixMillis) -> Result<(), String> {
+pub(super) fn within(hours: &[Hours], now: UnixMillis) -> Result<(), HoursError> {
     if hours.is_empty() {
         return Ok(());
     }
-    let mut complaint = "it is outside of the allowed hours".to_owned();
+    let mut complaint = HoursError::Outside;
     for hours in hours {
         match local(&hours.zone, now) {
             Ok((day, minute)) if holds(hours, day, minute) => return Ok(()),
@@ -25,11 +37,9 @@ pub(super) fn within(hours: &[Hours], now: UnixMillis) -> Result<(), String> {
 }
 
 /// Day of the week (0 is Monday) and minute of the day in a zone.
-fn local(zone: &str, now: UnixMillis) -> Result<(u8, u16), String> {
-    let zone =
-        jiff::tz::TimeZone::get(zone).map_err(|_| format!("the time zone `{zone}` is not known on this node"))?;
-    let timestamp =
-        jiff::Timestamp::from_millisecond(now.0).map_err(|_| "the clock of this node is out of range".to_owned())?;
+fn local(zone: &str, now: UnixMillis) -> Result<(u8, u16), HoursError> {
+    let zone = jiff::tz::TimeZone::get(zone).map_err(|_| HoursError::UnknownZone(zone.to_owned()))?;
+    let timestamp = jiff::Timestamp::from_millisecond(now.0).map_err(|_| HoursError::ClockOutOfRange)?;
     let local = timestamp.to_zoned_datetime(zone);
     let day = local.weekday().to_monday_zero_offset().unsigned_abs();
     let minute = u16::from(local.hour().unsigned_abs()) * MINUTES_OF_HOUR + u16::from(local.minute().unsigned_abs());

@@ -5,6 +5,7 @@
 
 use std::net::IpAddr;
 
+use super::Refused;
 use super::bans::Bans;
 use super::password::digest;
 use super::{certificates, client_certificates, hours};
@@ -49,14 +50,14 @@ pub fn judge_among(
         .and_then(|()| enough(account.spec.required_auth, credential))
         // A session is itself a use: what counts is whether the account was forgotten before it began.
         .and_then(|()| in_use(view, &account, session.started_at))
-        .map_err(revoked)?;
+        .map_err(|error| revoked(error.to_string()))?;
     if let Some(kept) = bans.session(session, now) {
         return Err(revoked(kept.to_string()));
     }
     let Some(service) = view.services.get(&session.service) else {
         return Err(CloseReason::ServiceOff);
     };
-    admitted(view, &service.spec, &account, from, now).map_err(revoked)?;
+    admitted(view, &service.spec, &account, from, now).map_err(|error| revoked(error.to_string()))?;
     if !service.spec.is_enabled_on(node) {
         return Err(CloseReason::ServiceOff);
     }
@@ -66,22 +67,22 @@ pub fn judge_among(
 }
 
 /// Whether the account may be used from `from` at `now`, whatever the credential.
-pub(super) fn standing(account: &Account, from: IpAddr, now: UnixMillis) -> Result<(), String> {
+pub(super) fn standing(account: &Account, from: IpAddr, now: UnixMillis) -> Result<(), Refused> {
     if !account.enabled {
-        return Err("the account is disabled".to_owned());
+        return Err(Refused::AccountDisabled);
     }
     if account.expires_at.is_some_and(|at| at <= now) {
-        return Err("the account has expired".to_owned());
+        return Err(Refused::AccountExpired);
     }
     let from = from.to_canonical();
     if !within(&account.allowed_networks, from) {
-        return Err(format!("the account may not be used from {from}"));
+        return Err(Refused::AccountNetwork(from));
     }
-    hours::within(&account.restrictions.hours, now).map_err(|why| format!("the account may not be used now: {why}"))
+    hours::within(&account.restrictions.hours, now).map_err(Refused::AccountHours)
 }
 
 /// Whether the account was used, or changed, lately enough before `at`.
-fn in_use(view: &View, account: &Object<Account>, at: UnixMillis) -> Result<(), String> {
+fn in_use(view: &View, account: &Object<Account>, at: UnixMillis) -> Result<(), Refused> {
     let settings = view.settings.get(crate::catalog::settings::SETTINGS_NAME);
     let Some(max_inactivity) = settings.and_then(|settings| settings.spec.max_inactivity) else {
         return Ok(());
@@ -91,9 +92,7 @@ fn in_use(view: &View, account: &Object<Account>, at: UnixMillis) -> Result<(), 
     let seen = view.seen.get(&account.name).map_or(i64::MIN, |day| i64::from(*day));
     let last = seen.max(day_of(account.changed_at));
     if day_of(at).saturating_sub(last) > days_max {
-        return Err(format!(
-            "nobody has used the account for over {days_max} days; changing it makes it usable again"
-        ));
+        return Err(Refused::AccountInactive(days_max));
     }
     Ok(())
 }
@@ -105,11 +104,11 @@ fn admitted(
     account: &Object<Account>,
     from: IpAddr,
     now: UnixMillis,
-) -> Result<(), String> {
+) -> Result<(), Refused> {
     if !within(&service.allowed_networks, from) {
-        return Err(format!("the service may not be used from {from}"));
+        return Err(Refused::ServiceNetwork(from));
     }
-    hours::within(&service.restrictions.hours, now).map_err(|why| format!("the service may not be used now: {why}"))?;
+    hours::within(&service.restrictions.hours, now).map_err(Refused::ServiceHours)?;
     let for_all = service.accounts.is_empty() && service.groups.is_empty();
     if for_all || service.accounts.contains(&account.name) {
         return Ok(());
@@ -122,7 +121,7 @@ fn admitted(
     if is_member {
         return Ok(());
     }
-    Err("the service is not for this account".to_owned())
+    Err(Refused::ServiceNotAllowed)
 }
 
 /// Whether `networks` hold `address`; none: any.
@@ -131,7 +130,7 @@ fn within(networks: &[Network], address: IpAddr) -> bool {
 }
 
 /// Whether what was proven is what the account asks for.
-pub(super) fn enough(proofs: RequiredAuth, credential: &Credential) -> Result<(), String> {
+pub(super) fn enough(proofs: RequiredAuth, credential: &Credential) -> Result<(), Refused> {
     let (password, key) = (credential.has_password(), credential.has_key());
     match proofs {
         // Whoever made it had proven everything.
@@ -140,9 +139,9 @@ pub(super) fn enough(proofs: RequiredAuth, credential: &Credential) -> Result<()
         RequiredAuth::Password if password => Ok(()),
         RequiredAuth::Key if key => Ok(()),
         RequiredAuth::PasswordAndKey if password && key => Ok(()),
-        RequiredAuth::Password => Err("the account asks for a password".to_owned()),
-        RequiredAuth::Key => Err("the account asks for a key".to_owned()),
-        RequiredAuth::PasswordAndKey => Err("the account asks for a password and a key".to_owned()),
+        RequiredAuth::Password => Err(Refused::PasswordRequired),
+        RequiredAuth::Key => Err(Refused::KeyRequired),
+        RequiredAuth::PasswordAndKey => Err(Refused::PasswordAndKeyRequired),
     }
 }
 
@@ -157,7 +156,7 @@ pub(super) struct Scene<'a> {
 
 impl Scene<'_> {
     /// Whether the account may sign in, whatever the credential. A service that is gone is no reason here.
-    pub(super) fn may_sign_in(&self, account: &Object<Account>) -> Result<(), String> {
+    pub(super) fn may_sign_in(&self, account: &Object<Account>) -> Result<(), Refused> {
         #[cfg(feature = "planted")]
         if crate::planted::is(crate::planted::Bug::LetDisabledIn) {
             return Ok(());
@@ -176,31 +175,31 @@ impl Scene<'_> {
         name: &Name,
         account: &Account,
         credential: &Credential,
-    ) -> Result<(), String> {
+    ) -> Result<(), Refused> {
         match credential {
             Credential::Password { hash_digest } => match &account.password {
-                None => Err("the password was removed".to_owned()),
-                Some(hash) if digest(&hash.0) != *hash_digest => Err("the password was changed".to_owned()),
+                None => Err(Refused::PasswordRemoved),
+                Some(hash) if digest(&hash.0) != *hash_digest => Err(Refused::PasswordChanged),
                 Some(_) => Ok(()),
             },
             Credential::Key { key, fingerprint } => {
                 let mut found = account.keys.iter().filter(|known| known.key == *key).peekable();
                 if found.peek().is_none() {
-                    return Err(format!("the key does not let this account in: {fingerprint}"));
+                    return Err(Refused::UnknownKey(fingerprint.clone()));
                 }
                 if found.all(|known| known.expires_at.is_some_and(|at| at <= self.now)) {
-                    return Err(format!("the key has expired: {fingerprint}"));
+                    return Err(Refused::KeyExpired(fingerprint.clone()));
                 }
                 if key.starts_with(super::algorithms::DSA) && !self.takes_dsa() {
-                    return Err("the service takes no DSA keys".to_owned());
+                    return Err(Refused::DsaNotAllowed);
                 }
                 Ok(())
             }
             Credential::Token { secret_hash, .. } => {
                 let token = account.tokens.iter().find(|token| token.secret_hash == *secret_hash);
-                let token = token.ok_or("the token was deleted")?;
+                let token = token.ok_or(Refused::TokenDeleted)?;
                 match token.expires_at {
-                    Some(at) if at <= self.now => Err("the token has expired".to_owned()),
+                    Some(at) if at <= self.now => Err(Refused::TokenExpired),
                     _ => Ok(()),
                 }
             }

@@ -23,9 +23,10 @@ pub mod throttle;
 mod verified;
 
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
@@ -35,8 +36,10 @@ use crate::ids::Name;
 use crate::session::{Credential, Principal};
 
 pub use bans::{Bans, LatestBans};
+pub use certificates::SshSignatureError;
 pub use change::{Beside, ChangeOwnAccount, NotChanged, NotWritten, OwnChange, Proven};
 pub use host_identity::{HostIdentity, host_certificate_end, parse_host_certificate};
+pub use hours::HoursError;
 pub use judge::{judge, judge_among};
 pub use keys::{generate_host_key, parse_public_key, parse_users_key};
 pub use own::{NewKey, NewToken, NotOwn};
@@ -48,41 +51,159 @@ use table::Table;
 use throttle::{Alone, KeptOut, Leader, Proof, Throttle};
 use verified::Verified;
 
-/// The hashing threads have too much to do.
-const NOT_LOOKED_AT: &str = "too many verifications wait; the try was not looked at";
-
-/// Why nobody was let in. For the journal and the log, never for the peer, who sees one reply for all.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Refused {
-    /// The reason, as a clause: `the password is wrong`.
-    pub reason: String,
+/// The reason for a failed authentication. It is logged, but never sent to the client.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum Refused {
+    #[error("too many verifications wait; the try was not looked at")]
+    Busy,
+    #[error("{0}")]
+    Stale(String),
+    #[error(transparent)]
+    Random(password::RandomError),
+    #[error("{0}")]
+    SessionClosed(crate::session::CloseReason),
+    #[error("the connection is ending")]
+    ConnectionClosing,
+    #[error("the password could not be changed: {0}")]
+    PasswordChangeFailed(String),
+    #[error("{0}")]
+    Throttled(String),
+    #[error("{0}")]
+    MustChangePassword(String),
+    #[error("the server failed to judge the password")]
+    VerificationFailed,
+    #[error("there is no such account")]
+    UnknownAccount,
+    #[error("the account has no password")]
+    NoPassword,
+    #[error("the password was changed during the login")]
+    PasswordChangedDuringLogin,
+    #[error("the password is wrong")]
+    WrongPassword,
+    #[error("the account signs in by key, passwords are not looked at")]
+    PasswordNotAllowed,
+    #[error("the account is disabled")]
+    AccountDisabled,
+    #[error("the account has expired")]
+    AccountExpired,
+    #[error("the account may not be used from {0}")]
+    AccountNetwork(IpAddr),
+    #[error("the account may not be used now: {0}")]
+    AccountHours(#[source] HoursError),
+    #[error("nobody has used the account for over {0} days; changing it makes it usable again")]
+    AccountInactive(i64),
+    #[error("the service may not be used from {0}")]
+    ServiceNetwork(IpAddr),
+    #[error("the service may not be used now: {0}")]
+    ServiceHours(#[source] HoursError),
+    #[error("the service is not for this account")]
+    ServiceNotAllowed,
+    #[error("the account asks for a password and a key")]
+    PasswordAndKeyRequired,
+    #[error("the account asks for a password")]
+    PasswordRequired,
+    #[error("the account asks for a key")]
+    KeyRequired,
+    #[error("the password was removed")]
+    PasswordRemoved,
+    #[error("the password was changed")]
+    PasswordChanged,
+    #[error("the key does not let this account in: {0}")]
+    UnknownKey(String),
+    #[error("the key has expired: {0}")]
+    KeyExpired(String),
+    #[error("the service takes no DSA keys")]
+    DsaNotAllowed,
+    #[error("the token was deleted")]
+    TokenDeleted,
+    #[error("the token has expired")]
+    TokenExpired,
+    #[error("the certificate is a host's, not a user's")]
+    HostCertificate,
+    #[error("the certificate {0}")]
+    CertificateSignature(#[source] SshSignatureError),
+    #[error("of the certificate: {0}")]
+    CertificateKey(#[source] keys::SshKeyError),
+    #[error("the certificate names no principal, so it would be anybody's")]
+    NoPrincipal,
+    #[error(
+        "the certificate is too big: at most {} principals and {} bytes each, and the same for its id",
+        limits::CERTIFICATE_PRINCIPALS_MAX,
+        limits::CERTIFICATE_TEXT_BYTES_MAX
+    )]
+    CertificateTooLarge,
+    #[error("the certificate's source-address is not a list of networks")]
+    InvalidSourceAddress,
+    #[error("the certificate forces a command, and this service runs none")]
+    ForcedCommand,
+    #[error("the certificate has the critical option `{0}`, which is not known here")]
+    UnknownCriticalOption(String),
+    #[error("the service does not trust the certificate's authority")]
+    UntrustedAuthority,
+    #[error("the certificate is not valid yet")]
+    CertificateNotYetValid,
+    #[error("the certificate has expired")]
+    CertificateExpired,
+    #[error("the certificate may not be used from {0}")]
+    CertificateNetwork(IpAddr),
+    #[error("the certificate's {0} is revoked")]
+    SshCertificateRevoked(&'static str),
+    #[error("{0}")]
+    WrongPrincipal(String),
+    #[error(transparent)]
+    Key(#[from] keys::SshKeyError),
+    #[error(transparent)]
+    TrustPath(#[from] crate::x509::TrustPathError),
+    #[error("the certificate {0}")]
+    InvalidCertificate(#[source] crate::x509::X509ParseError),
+    #[error("the service is gone")]
+    ServiceRemoved,
+    #[error("the service requires a client certificate, and the connection has shown none")]
+    ClientCertificateRequired,
+    #[error("the service takes no client certificates")]
+    ClientCertificatesOff,
+    #[error("the certificate, or one above it, is revoked")]
+    CertificateRevoked,
+    #[error("a revocation list of the certificate's issuer is older than it promised to be")]
+    StaleCrl,
+    #[error("the certificate of {0} does not let this account in")]
+    WrongSubject(String),
+    #[error("two accounts were proven, each by half")]
+    AccountMismatch,
+    #[error("that was proven before; something else is missing")]
+    RepeatedMethod,
+    #[error("the account signs in by password, keys are not looked at")]
+    KeyNotAllowed,
+    #[error("it has not the form of a token")]
+    MalformedToken,
+    #[error("the token is another account's")]
+    TokenOfOtherAccount,
+    #[error("the account has no such token, or has it no more")]
+    UnknownToken,
+    #[error("the password must be changed, and before that the account's key be proven")]
+    PasswordChangeNeedsKey,
+    #[error("the account needs a further proof, a client certificate for instance")]
+    Incomplete,
+    #[error("the certificate that it began with is not shown")]
+    SessionCertificateMissing,
+    #[error("it proves nothing")]
+    NoCredential,
+    #[error("signatures of the kind {0} are not accepted")]
+    SignatureAlgorithm(russh::keys::Algorithm),
 }
 
-impl Refused {
-    fn because(reason: impl Into<String>) -> Self {
-        Self { reason: reason.into() }
-    }
+/// A failure to start an [`Authenticator`].
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum AuthenticatorError {
+    #[error("the authenticator could not start: {0}")]
+    Random(#[from] password::RandomError),
+    #[error("the authenticator could not start: {0}")]
+    Hash(#[from] password::PasswordHashError),
+    #[error("the authenticator could not start: a hashing thread could not be started: {0}")]
+    Thread(#[source] std::io::Error),
 }
-
-impl std::fmt::Display for Refused {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.reason)
-    }
-}
-
-impl std::error::Error for Refused {}
-
-/// Why an [`Authenticator`] could not be made.
-#[derive(Debug)]
-pub struct AuthenticatorError(String);
-
-impl std::fmt::Display for AuthenticatorError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "the authenticator could not start: {}", self.0)
-    }
-}
-
-impl std::error::Error for AuthenticatorError {}
 
 /// Verifies proofs. One per node, shared by all protocols, so that their failures count together.
 #[derive(Clone)]
@@ -114,15 +235,15 @@ impl Authenticator {
 
     /// Starts the hashing threads; failures are counted by `leader`.
     pub fn led(views: ViewSource, clock: Clock, leader: Arc<dyn Leader>) -> Result<Self, AuthenticatorError> {
-        let random: [u8; 16] = password::random().map_err(AuthenticatorError)?;
-        let dummy = hash_password(&format!("{:032x}", u128::from_le_bytes(random))).map_err(AuthenticatorError)?;
+        let random: [u8; 16] = password::random()?;
+        let dummy = hash_password(&format!("{:032x}", u128::from_le_bytes(random)))?;
         Ok(Self {
             inner: Arc::new(Inner {
                 throttle: Throttle::new(views.clone(), clock.clone(), leader),
                 views,
                 clock,
-                pool: Pool::start().map_err(AuthenticatorError)?,
-                verified: Verified::new().map_err(AuthenticatorError)?,
+                pool: Pool::start().map_err(AuthenticatorError::Thread)?,
+                verified: Verified::new()?,
                 dummy: dummy.0,
                 changes: OnceLock::new(),
                 own_changes: Mutex::new(Table::new(limits::OWN_CHANGERS_MAX)),
@@ -149,10 +270,10 @@ impl Authenticator {
         };
         #[cfg(feature = "planted")]
         if crate::planted::is(crate::planted::Bug::LoginAsksTheLeader) && confirmed() > Duration::from_millis(500) {
-            return Err(Refused::because("no leader answers"));
+            return Err(Refused::Stale("no leader answers".to_owned()));
         }
         match (self.inner.views)().stale(|| confirmed()) {
-            Some(reason) => Err(Refused::because(reason)),
+            Some(reason) => Err(Refused::Stale(reason)),
             None => Ok(()),
         }
     }
@@ -173,7 +294,7 @@ impl Authenticator {
     ) -> Result<Principal, Refused> {
         match self.prove_password(claimed, password, service, from).await? {
             Proven::SignedIn(principal) => Ok(principal),
-            Proven::MustChange { reason, .. } => Err(Refused { reason }),
+            Proven::MustChange { reason, .. } => Err(Refused::MustChangePassword(reason)),
         }
     }
 
@@ -187,7 +308,7 @@ impl Authenticator {
         from: IpAddr,
     ) -> Result<Proven, Refused> {
         if let Some(KeptOut::AtOnce(reason)) = self.inner.throttle.keeps_out(claimed, from, Proof::Password) {
-            return Err(Refused { reason });
+            return Err(Refused::Throttled(reason));
         }
         let delay = self.delay(claimed, from);
         if !delay.is_zero() {
@@ -198,7 +319,7 @@ impl Authenticator {
         let (judge, claimed, service) = (self.clone(), claimed.to_owned(), service.clone());
         let judging = tokio::spawn(async move { judge.judge_password(&claimed, password, &service, from).await });
         let judged = judging.await;
-        judged.unwrap_or_else(|_| Err(Refused::because("the server failed to judge the password")))
+        judged.unwrap_or_else(|_| Err(Refused::VerificationFailed))
     }
 
     /// Looks at a password that has waited for its turn, and counts what comes of it.
@@ -213,13 +334,13 @@ impl Authenticator {
         let checked = self.check_password(claimed, password, service, from).await;
         // Asked again: much may have failed elsewhere while this try waited.
         let result = match throttle.keeps_out(claimed, from, Proof::Password) {
-            Some(KeptOut::AtOnce(reason) | KeptOut::AfterTheProof(reason)) => Err(Refused { reason }),
+            Some(KeptOut::AtOnce(reason) | KeptOut::AfterTheProof(reason)) => Err(Refused::Throttled(reason)),
             None => checked,
         };
         match &result {
             Ok(_) => throttle.held(claimed, from),
             // What this node could not judge, or may not for now, is no guess.
-            Err(refused) if refused.reason == NOT_LOOKED_AT || self.fresh().is_err() => {}
+            Err(refused) if matches!(refused, Refused::Busy) || self.fresh().is_err() => {}
             Err(_) => throttle.failed(claimed, from).await,
         }
         result
@@ -249,30 +370,26 @@ impl Authenticator {
                 Answer::Matches => true,
                 Answer::Differs => false,
                 Answer::Busy => {
-                    return Err(Refused::because(NOT_LOOKED_AT));
+                    return Err(Refused::Busy);
                 }
             }
         };
         let view = (inner.views)();
-        let account = view
-            .account(claimed)
-            .ok_or_else(|| Refused::because("there is no such account"))?;
+        let account = view.account(claimed).ok_or(Refused::UnknownAccount)?;
         if stored.is_none() {
-            return Err(Refused::because("the account has no password"));
+            return Err(Refused::NoPassword);
         }
         if stored_hash(&view, claimed) != stored {
-            return Err(Refused::because("the password was changed during the login"));
+            return Err(Refused::PasswordChangedDuringLogin);
         }
         if too_long || !matches {
-            return Err(Refused::because("the password is wrong"));
+            return Err(Refused::WrongPassword);
         }
         let scene = self.scene(&view, service, from);
         self.fresh()?;
-        scene.may_sign_in(&account).map_err(Refused::because)?;
+        scene.may_sign_in(&account)?;
         if account.spec.required_auth == RequiredAuth::Key {
-            return Err(Refused::because(
-                "the account signs in by key, passwords are not looked at",
-            ));
+            return Err(Refused::PasswordNotAllowed);
         }
         inner.verified.insert(claimed, &hash, &password, Instant::now());
         let principal = Principal {

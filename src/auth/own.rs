@@ -8,7 +8,7 @@
 //! looking through others'. Only its SHA-256 is kept: there is nothing to guess that a slow hash would protect.
 
 use std::net::IpAddr;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use aws_lc_rs::digest;
 use base64::Engine;
@@ -18,6 +18,7 @@ use zeroize::Zeroizing;
 
 use super::change::{NotWritten, OwnChange};
 use super::limits::{OWN_CHANGE_TRIES, OWN_CHANGES_MAX, OWN_CHANGES_WITHIN_MILLIS, TOKEN_BYTES_MAX};
+use super::password::RandomError;
 use super::password::random;
 use super::{Authenticator, Refused, keys};
 use crate::catalog::limits::{KEYS_MAX, TEXT_BYTES_MAX, TOKENS_MAX};
@@ -30,33 +31,24 @@ use crate::session::{Credential, Principal, Session};
 pub const TOKEN_PREFIX: &str = "argosy_account_";
 
 /// Why an account did not change itself. Each text is for the peer, a sentence without its full stop.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotOwn {
     /// An administrator has forbidden it, or what it came by is not enough.
+    #[error("{0}")]
     Forbidden(String),
     /// What was asked for cannot be.
+    #[error("{0}")]
     Invalid(String),
     /// There is no such key or token.
+    #[error("{0}")]
     Missing(String),
     /// It has changed itself too often of late.
+    #[error("{0}")]
     TooMany(String),
     /// It could not be tried, or it is not known whether it was done.
+    #[error("{0}")]
     Unavailable(String),
 }
-
-impl std::fmt::Display for NotOwn {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Forbidden(text)
-            | Self::Invalid(text)
-            | Self::Missing(text)
-            | Self::TooMany(text)
-            | Self::Unavailable(text) => f.write_str(text),
-        }
-    }
-}
-
-impl std::error::Error for NotOwn {}
 
 /// A token that is wished for.
 #[derive(Debug, Clone)]
@@ -114,28 +106,26 @@ impl Authenticator {
         service: &Name,
         from: IpAddr,
     ) -> Result<Principal, Refused> {
-        let name = account_of(shown).ok_or_else(|| Refused::because("it has not the form of a token"))?;
+        let name = account_of(shown).ok_or(Refused::MalformedToken)?;
         if claimed.is_some_and(|claimed| claimed != name.as_str()) {
-            return Err(Refused::because("the token is another account's"));
+            return Err(Refused::TokenOfOtherAccount);
         }
         self.keeps_out(name.as_str(), from)?;
         self.fresh()?;
         let view = (self.inner.views)();
         let scene = self.scene(&view, service, from);
         let account = view.account(name.as_str());
-        let account = account.ok_or_else(|| Refused::because("there is no such account"))?;
+        let account = account.ok_or(Refused::UnknownAccount)?;
         let secret_hash = hash(shown);
         let tokens = &account.spec.tokens;
         let token = tokens.iter().find(|token| token.secret_hash == secret_hash);
-        let token = token.ok_or_else(|| Refused::because("the account has no such token, or has it no more"))?;
+        let token = token.ok_or(Refused::UnknownToken)?;
         let credential = Credential::Token {
             secret_hash,
             name: token.name.clone(),
         };
-        scene
-            .credential_holds(&name, &account.spec, &credential)
-            .map_err(Refused::because)?;
-        scene.may_sign_in(&account).map_err(Refused::because)?;
+        scene.credential_holds(&name, &account.spec, &credential)?;
+        scene.may_sign_in(&account)?;
         Ok(Principal {
             account: name,
             credential,
@@ -149,10 +139,10 @@ impl Authenticator {
     pub async fn make_token(&self, session: &Session, node: &str, new: NewToken) -> Result<Zeroizing<String>, NotOwn> {
         let now = self.inner.clock.now();
         ends_later(new.expires_at, now)?;
-        let secret = new_secret(session.account()).map_err(NotOwn::Unavailable)?;
+        let secret = new_secret(session.account()).map_err(|error| NotOwn::Unavailable(error.to_string()))?;
         let what = What {
             own: OwnCredential::Tokens,
-            change: "token-made",
+            change: "token-created",
             subject: new.name.to_string(),
         };
         let token = AccountToken {
@@ -321,7 +311,7 @@ impl Authenticator {
     /// Counts a change that `account` makes of itself, and refuses one too many.
     pub(super) fn count_own(&self, account: &Name) -> Result<(), NotOwn> {
         let now = self.inner.clock.now();
-        let mut counts = self.inner.own_changes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.inner.own_changes.lock();
         let known = counts.get(account).copied();
         let within = |since: UnixMillis| (0..OWN_CHANGES_WITHIN_MILLIS).contains(&now.0.saturating_sub(since.0));
         let known = known.filter(|(since, _)| within(*since));
@@ -342,7 +332,7 @@ fn ends_later(expires_at: Option<UnixMillis>, now: UnixMillis) -> Result<(), Not
     }
 }
 
-fn new_secret(account: &Name) -> Result<Zeroizing<String>, String> {
+fn new_secret(account: &Name) -> Result<Zeroizing<String>, RandomError> {
     let secret = Zeroizing::new(random::<32>()?);
     let secret = Zeroizing::new(URL_SAFE_NO_PAD.encode(*secret));
     let account = URL_SAFE_NO_PAD.encode(account.as_str());

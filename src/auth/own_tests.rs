@@ -11,9 +11,9 @@ const KEY: &str = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIB9dG4kjRhQTtWTVzd2t27+t0
 
 /// Writes into the world's view, as a cluster would; the first `stale` changes find that somebody was faster.
 struct Catalog {
-    view: std::sync::Weak<std::sync::Mutex<Arc<View>>>,
+    view: std::sync::Weak<parking_lot::Mutex<Arc<View>>>,
     stale: std::sync::atomic::AtomicUsize,
-    told: std::sync::Mutex<Vec<(&'static str, String)>>,
+    told: parking_lot::Mutex<Vec<(&'static str, String)>>,
 }
 
 impl ChangeOwnAccount for Catalog {
@@ -24,15 +24,15 @@ impl ChangeOwnAccount for Catalog {
             return Box::pin(std::future::ready(Err(NotWritten::Stale)));
         }
         let shared = self.view.upgrade().unwrap();
-        let mut view = View::clone(&shared.lock().unwrap());
+        let mut view = View::clone(&shared.lock());
         let mut object = Object::clone(&view.accounts.get(&change.account).unwrap());
         assert_eq!((object.revision, change.peer.ip()), (change.revision, HERE));
         assert_eq!(change.protocol, "http");
         object.spec = change.spec;
         object.revision += 1;
         view.accounts.insert(change.account, Arc::new(object));
-        *shared.lock().unwrap() = Arc::new(view);
-        self.told.lock().unwrap().push((change.what, change.subject));
+        *shared.lock() = Arc::new(view);
+        self.told.lock().push((change.what, change.subject));
         Box::pin(std::future::ready(Ok(())))
     }
 }
@@ -51,7 +51,7 @@ fn service() -> Name {
 impl Own {
     fn with(account: Account) -> Self {
         let world = World::with(account);
-        let mut view = View::clone(&world.view.lock().unwrap());
+        let mut view = View::clone(&world.view.lock());
         let web = Object {
             name: service(),
             spec: crate::catalog::Service::http(crate::catalog::ServiceKind::Http, 80),
@@ -60,11 +60,11 @@ impl Own {
             changed_at: NOW,
         };
         view.services.insert(service(), Arc::new(web));
-        *world.view.lock().unwrap() = Arc::new(view);
+        *world.view.lock() = Arc::new(view);
         let catalog = Arc::new(Catalog {
             view: Arc::downgrade(&world.view),
             stale: 0.into(),
-            told: std::sync::Mutex::default(),
+            told: parking_lot::Mutex::default(),
         });
         world.authenticator.change_accounts_through(catalog.clone());
         Self {
@@ -116,11 +116,11 @@ impl Own {
 
     fn token(&self, shown: &str, claimed: Option<&str>) -> Result<Principal, String> {
         let proven = self.world.authenticator.token(shown, claimed, &service(), HERE);
-        proven.map_err(|refused| refused.reason)
+        proven.map_err(|refused| refused.to_string())
     }
 
     fn change(&self, change: impl FnOnce(&mut Account)) {
-        let present = self.world.view.lock().unwrap().account("alice").unwrap();
+        let present = self.world.view.lock().account("alice").unwrap();
         let mut spec = present.spec.clone();
         change(&mut spec);
         self.world.put(spec);
@@ -143,7 +143,7 @@ async fn a_token_lets_in_whatever_the_account_must_prove_and_ends_with_what_it_s
     let own = Own::with(with_key());
     let secret = own.make("laptop", Some(UnixMillis(NOW.0 + 1))).await.unwrap();
     assert!(secret.starts_with(TOKEN_PREFIX) && secret.len() <= TOKEN_BYTES_MAX);
-    let stored = own.world.view.lock().unwrap().account("alice").unwrap();
+    let stored = own.world.view.lock().account("alice").unwrap();
     assert!(
         !format!("{stored:?}").contains(&secret[TOKEN_PREFIX.len()..]),
         "the secret is not kept"
@@ -249,10 +249,10 @@ async fn an_account_changes_its_keys_and_tokens_also_while_others_change_it_but_
     authenticator.delete_token(session, "node-1", "laptop").await.unwrap();
     let missing = authenticator.delete_token(session, "node-1", "laptop").await;
     assert!(matches!(missing, Err(NotOwn::Missing(_))), "{missing:?}");
-    let told = own.catalog.told.lock().unwrap().clone();
+    let told = own.catalog.told.lock().clone();
     let expected = [
         ("key-added", &*fingerprint),
-        ("token-made", "laptop"),
+        ("token-created", "laptop"),
         ("key-deleted", &fingerprint),
         ("token-deleted", "laptop"),
     ];

@@ -8,31 +8,51 @@ use argon2::{ARGON2ID_IDENT, Algorithm, Argon2, Params, Version};
 use super::limits::{HASH_LANES, HASH_MEMORY_KIB, HASH_MEMORY_KIB_MAX, HASH_PASSES, PASSWORD_BYTES_MAX};
 use crate::catalog::PasswordHash;
 
-/// Random bytes from the system's generator.
-pub(super) fn random<const N: usize>() -> Result<[u8; N], String> {
+/// A failure to hash a password.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum PasswordHashError {
+    #[error("the password is empty")]
+    Empty,
+    #[error("the password is no text")]
+    NotUtf8,
+    #[error("the password has {0} bytes, over the limit of {PASSWORD_BYTES_MAX}")]
+    TooLong(usize),
+    #[error("the password could not be hashed: {0}")]
+    Hash(#[source] argon2::password_hash::Error),
+    #[error(transparent)]
+    Parameters(#[from] argon2::Error),
+    #[error(transparent)]
+    Random(#[from] RandomError),
+}
+
+/// A failure of the system's random number generator.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("the random generator failed")]
+pub struct RandomError;
+
+/// Returns `N` cryptographically secure random bytes.
+pub fn random<const N: usize>() -> Result<[u8; N], RandomError> {
     let mut bytes = [0; N];
-    aws_lc_rs::rand::fill(&mut bytes).map_err(|_| "the random generator failed".to_owned())?;
+    aws_lc_rs::rand::fill(&mut bytes).map_err(|_| RandomError)?;
     Ok(bytes)
 }
 
 /// Hashes a new password with argon2id; takes some 20 ms and [`HASH_MEMORY_KIB`] KiB, so call it off the async
 /// threads. Empty and over-long passwords are refused with the reason.
-pub fn hash_password(password: &str) -> Result<PasswordHash, String> {
+pub fn hash_password(password: &str) -> Result<PasswordHash, PasswordHashError> {
     if password.is_empty() {
-        return Err("the password is empty".to_owned());
+        return Err(PasswordHashError::Empty);
     }
     if password.len() > PASSWORD_BYTES_MAX {
-        return Err(format!(
-            "the password has {} bytes, over the limit of {PASSWORD_BYTES_MAX}",
-            password.len()
-        ));
+        return Err(PasswordHashError::TooLong(password.len()));
     }
-    let params = Params::new(HASH_MEMORY_KIB, HASH_PASSES, HASH_LANES, None).map_err(|error| error.to_string())?;
+    let params = Params::new(HASH_MEMORY_KIB, HASH_PASSES, HASH_LANES, None)?;
     let salt: [u8; 16] = random()?;
     Argon2::new(Algorithm::Argon2id, Version::V0x13, params)
         .hash_password_with_salt(password.as_bytes(), &salt)
         .map(|hash| PasswordHash(hash.to_string()))
-        .map_err(|error| format!("the password could not be hashed: {error}"))
+        .map_err(PasswordHashError::Hash)
 }
 
 /// Whether `password` is the one behind the PHC string `hash`. A hash that is not argon2id, or asks for more than
@@ -72,8 +92,13 @@ mod tests {
 
     #[test]
     fn a_password_out_of_bounds_is_refused_with_the_reason() {
-        assert!(hash_password("").unwrap_err().contains("empty"));
-        assert!(hash_password(&"a".repeat(1025)).unwrap_err().contains("1024"));
+        assert!(hash_password("").unwrap_err().to_string().contains("empty"));
+        assert!(
+            hash_password(&"a".repeat(1025))
+                .unwrap_err()
+                .to_string()
+                .contains("1024")
+        );
     }
 
     #[test]

@@ -5,14 +5,16 @@
 use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
 use zeroize::Zeroizing;
 
 use super::delay::Whose;
 use super::limits::{VERIFY_QUEUE_MAX, VERIFY_QUEUE_PER_ADDRESS_MAX, VERIFY_THREADS};
 use super::password;
+use crate::auth::password::PasswordHashError;
 use crate::catalog::PasswordHash;
 
 /// What came of a verification.
@@ -37,7 +39,7 @@ enum Work {
     },
     /// Make a hash to store.
     Hash {
-        answer: oneshot::Sender<Result<PasswordHash, String>>,
+        answer: oneshot::Sender<Result<PasswordHash, PasswordHashError>>,
     },
 }
 
@@ -91,14 +93,13 @@ pub(super) struct Pool {
 }
 
 impl Pool {
-    pub(super) fn start() -> Result<Self, String> {
+    pub(super) fn start() -> std::io::Result<Self> {
         let shared = Arc::new(Shared::default());
         for number in 0..VERIFY_THREADS {
             let shared = shared.clone();
             std::thread::Builder::new()
                 .name(format!("password-{number}"))
-                .spawn(move || work(&shared, answer))
-                .map_err(|error| format!("a hashing thread could not be started: {error}"))?;
+                .spawn(move || work(&shared, answer))?;
         }
         Ok(Self { shared })
     }
@@ -121,7 +122,7 @@ impl Pool {
         &self,
         from: IpAddr,
         password: Zeroizing<Vec<u8>>,
-    ) -> Option<Result<PasswordHash, String>> {
+    ) -> Option<Result<PasswordHash, PasswordHashError>> {
         let (answer, answered) = oneshot::channel();
         if !self.submit(from, password, Work::Hash { answer }) {
             return None;
@@ -130,7 +131,7 @@ impl Pool {
     }
 
     fn submit(&self, from: IpAddr, password: Zeroizing<Vec<u8>>, work: Work) -> bool {
-        let mut queue = self.shared.queue.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queue = self.shared.queue.lock();
         let taken = queue.push(from, Job { password, work });
         drop(queue);
         if taken {
@@ -142,7 +143,7 @@ impl Pool {
 
 impl Drop for Pool {
     fn drop(&mut self) {
-        self.shared.queue.lock().unwrap_or_else(PoisonError::into_inner).ended = true;
+        self.shared.queue.lock().ended = true;
         self.shared.arrived.notify_all();
     }
 }
@@ -151,14 +152,14 @@ impl Drop for Pool {
 fn work(shared: &Shared, answer: impl Fn(Job)) {
     loop {
         let job = {
-            let mut queue = shared.queue.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut queue = shared.queue.lock();
             loop {
                 if queue.ended {
                     return;
                 }
                 match queue.pop() {
                     Some(job) => break job,
-                    None => queue = shared.arrived.wait(queue).unwrap_or_else(PoisonError::into_inner),
+                    None => shared.arrived.wait(&mut queue),
                 }
             }
         };
@@ -176,7 +177,7 @@ fn answer(job: Job) {
             let _ = answer.send(password::matches(&job.password, &hash));
         }
         Work::Hash { answer } if !answer.is_closed() => {
-            let text = std::str::from_utf8(&job.password).map_err(|_| "the password is no text".to_owned());
+            let text = std::str::from_utf8(&job.password).map_err(|_| PasswordHashError::NotUtf8);
             let _ = answer.send(text.and_then(password::hash_password));
         }
         Work::Verify { .. } | Work::Hash { .. } => {}
@@ -223,16 +224,16 @@ mod tests {
     fn a_thread_goes_on_after_a_password_at_which_it_panicked() {
         let shared = Shared::default();
         for name in ["panics", "next"] {
-            assert!(shared.queue.lock().unwrap().push([10, 0, 0, 1].into(), job(name)));
+            assert!(shared.queue.lock().push([10, 0, 0, 1].into(), job(name)));
         }
         let begun = Mutex::new(Vec::new());
         work(&shared, |job| {
             let name = name_of(job);
-            begun.lock().unwrap().push(name.clone());
+            begun.lock().push(name.clone());
             assert_ne!(name, "panics");
-            shared.queue.lock().unwrap().ended = true;
+            shared.queue.lock().ended = true;
         });
-        assert_eq!(*begun.lock().unwrap(), ["panics", "next"]);
+        assert_eq!(*begun.lock(), ["panics", "next"]);
     }
 
     #[test]

@@ -40,7 +40,7 @@ impl Authenticator {
         let view = (self.inner.views)();
         let scene = self.scene(&view, service, from);
         let credential = Credential::Key {
-            key: keys::admit(key, scene.takes_dsa()).map_err(Refused::because)?,
+            key: keys::admit(key, scene.takes_dsa())?,
             fingerprint: keys::fingerprint(key),
         };
         self.fresh()?;
@@ -57,11 +57,11 @@ impl Authenticator {
         from: IpAddr,
     ) -> Result<Principal, Refused> {
         self.keeps_out(claimed, from)?;
-        let certified: CertifiedKey = certificates::read(certificate).map_err(Refused::because)?;
+        let certified: CertifiedKey = certificates::read(certificate)?;
         let view = (self.inner.views)();
         // Connections outlive their service for a moment, and then nothing says whose authority counts.
         if !view.services.contains_key(service) {
-            return Err(Refused::because("the service is gone"));
+            return Err(Refused::ServiceRemoved);
         }
         let scene = self.scene(&view, service, from);
         self.fresh()?;
@@ -86,24 +86,20 @@ impl Authenticator {
     ) -> Result<Joined, Refused> {
         let view = (self.inner.views)();
         let scene = self.scene(&view, service, from);
-        let account = view
-            .account(new.account.as_str())
-            .ok_or_else(|| Refused::because("there is no such account"))?;
+        let account = view.account(new.account.as_str()).ok_or(Refused::UnknownAccount)?;
         let credential = match before {
             None => new.credential,
             Some(before) if before.account != new.account => {
-                return Err(Refused::because("two accounts were proven, each by half"));
+                return Err(Refused::AccountMismatch);
             }
             Some(before) if before.credential.has_password() == new.credential.has_password() => {
-                return Err(Refused::because("that was proven before; something else is missing"));
+                return Err(Refused::RepeatedMethod);
             }
             Some(before) => Credential::Both(Box::new((before.credential.clone(), new.credential))),
         };
         self.fresh()?;
-        scene.may_sign_in(&account).map_err(Refused::because)?;
-        scene
-            .credential_holds(&account.name, &account.spec, &credential)
-            .map_err(Refused::because)?;
+        scene.may_sign_in(&account)?;
+        scene.credential_holds(&account.name, &account.spec, &credential)?;
         let proven = Principal {
             account: account.name.clone(),
             credential,
@@ -118,7 +114,7 @@ impl Authenticator {
                 };
                 Ok(Joined::Partly(proven, missing))
             }
-            Err(reason) => Err(Refused::because(reason)),
+            Err(reason) => Err(reason),
         }
     }
 
@@ -135,7 +131,7 @@ impl Authenticator {
 
     pub(super) fn keeps_out(&self, claimed: &str, from: IpAddr) -> Result<(), Refused> {
         match self.inner.throttle.keeps_out(claimed, from, Proof::Key) {
-            Some(KeptOut::AtOnce(reason) | KeptOut::AfterTheProof(reason)) => Err(Refused { reason }),
+            Some(KeptOut::AtOnce(reason) | KeptOut::AfterTheProof(reason)) => Err(Refused::Throttled(reason)),
             None => Ok(()),
         }
     }
@@ -151,19 +147,12 @@ impl Authenticator {
 }
 
 pub(super) fn admitted(scene: &Scene<'_>, claimed: &str, credential: Credential) -> Result<Principal, Refused> {
-    let account = scene
-        .view
-        .account(claimed)
-        .ok_or_else(|| Refused::because("there is no such account"))?;
+    let account = scene.view.account(claimed).ok_or(Refused::UnknownAccount)?;
     if account.spec.required_auth == RequiredAuth::Password {
-        return Err(Refused::because(
-            "the account signs in by password, keys are not looked at",
-        ));
+        return Err(Refused::KeyNotAllowed);
     }
-    scene
-        .credential_holds(&account.name, &account.spec, &credential)
-        .map_err(Refused::because)?;
-    scene.may_sign_in(&account).map_err(Refused::because)?;
+    scene.credential_holds(&account.name, &account.spec, &credential)?;
+    scene.may_sign_in(&account)?;
     Ok(Principal {
         account: account.name.clone(),
         credential,

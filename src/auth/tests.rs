@@ -1,6 +1,5 @@
-use std::sync::Mutex;
-
 use futures_util::FutureExt;
+use parking_lot::Mutex;
 
 use super::*;
 use crate::catalog::{Account, AuthorizedKey, Object, PasswordHash, Service, Settings};
@@ -40,7 +39,7 @@ impl World {
     pub(super) fn with(account: Account) -> Self {
         let view = Arc::new(Mutex::new(Arc::new(View::default())));
         let source = view.clone();
-        let views: ViewSource = Arc::new(move || source.lock().unwrap().clone());
+        let views: ViewSource = Arc::new(move || source.lock().clone());
         let world = Self {
             view,
             authenticator: Authenticator::new(views, Clock::fixed(NOW)).unwrap(),
@@ -63,9 +62,9 @@ impl World {
             changed_by: "test".to_owned(),
             changed_at: NOW,
         };
-        let mut view = View::clone(&self.view.lock().unwrap());
+        let mut view = View::clone(&self.view.lock());
         view.settings.insert(name, Arc::new(object));
-        *self.view.lock().unwrap() = Arc::new(view);
+        *self.view.lock() = Arc::new(view);
     }
 
     pub(super) fn put(&self, account: Account) {
@@ -77,16 +76,16 @@ impl World {
             changed_by: "test".to_owned(),
             changed_at: NOW,
         };
-        let mut view = View::clone(&self.view.lock().unwrap());
+        let mut view = View::clone(&self.view.lock());
         view.accounts.insert(name, Arc::new(object));
-        *self.view.lock().unwrap() = Arc::new(view);
+        *self.view.lock() = Arc::new(view);
     }
 
     async fn password(&self, claimed: &str, password: &str) -> Result<Principal, String> {
         self.authenticator
             .password(claimed, Zeroizing::new(password.to_owned()), &sftp(), HERE)
             .await
-            .map_err(|refused| refused.reason)
+            .map_err(|refused| refused.to_string())
     }
 }
 
@@ -231,10 +230,10 @@ async fn a_right_password_earns_the_delay_of_a_wrong_one_where_the_service_is_no
         changed_by: String::new(),
         changed_at: NOW,
     };
-    let mut view = View::clone(&world.view.lock().unwrap());
+    let mut view = View::clone(&world.view.lock());
     view.services.insert(sftp(), Arc::new(service));
-    *world.view.lock().unwrap() = Arc::new(view);
-    let hash = stored_hash(&world.view.lock().unwrap(), "alice").unwrap();
+    *world.view.lock() = Arc::new(view);
+    let hash = stored_hash(&world.view.lock(), "alice").unwrap();
     let at = (&sftp(), HERE);
     assert!(!world.authenticator.is_remembered("alice", &hash, "secret", at));
     let reason = world.password("alice", "secret").await.unwrap_err();
@@ -288,7 +287,7 @@ fn a_key_lets_in_only_while_it_stands_in_the_account_and_is_fresh() {
         let result = world.authenticator.key("alice", &parsed, &sftp(), HERE);
         match (result, word) {
             (Ok(principal), None) => assert!(matches!(principal.credential, Credential::Key { .. })),
-            (Err(refused), Some(word)) => assert!(refused.reason.contains(word), "{word}: {refused}"),
+            (Err(refused), Some(word)) => assert!(refused.to_string().contains(word), "{word}: {refused}"),
             (result, word) => panic!("{word:?}: {result:?}"),
         }
         assert!(world.authenticator.key("bob", &parsed, &sftp(), HERE).is_err());
@@ -347,9 +346,9 @@ mod judging {
         let world = World::with(super::account());
         match account {
             Some(account) => world.put(account),
-            None => *world.view.lock().unwrap() = Arc::new(View::default()),
+            None => *world.view.lock() = Arc::new(View::default()),
         }
-        let mut view = View::clone(&world.view.lock().unwrap());
+        let mut view = View::clone(&world.view.lock());
         let service = Object {
             name: Name::parse("sftp").unwrap(),
             spec: Service::sftp(22, Vec::new()),

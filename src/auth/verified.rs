@@ -3,13 +3,14 @@
 //! An entry is a keyed hash over account, stored hash and password: any change of the password misses.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use aws_lc_rs::hmac;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::limits::{VERIFIED_MAX, VERIFIED_SECONDS};
+use super::password::RandomError;
 use super::password::random;
 
 type Tag = [u8; 32];
@@ -21,7 +22,7 @@ pub(super) struct Verified {
 }
 
 impl Verified {
-    pub(super) fn new() -> Result<Self, String> {
+    pub(super) fn new() -> Result<Self, RandomError> {
         let secret: [u8; 32] = random()?;
         Ok(Self {
             key: hmac::Key::new(hmac::HMAC_SHA256, &secret),
@@ -43,7 +44,7 @@ impl Verified {
     /// Whether this proof held within the last [`VERIFIED_SECONDS`].
     pub(super) fn contains(&self, account: &str, hash: &str, password: &str, now: Instant) -> bool {
         let tag = self.tag(account, hash, password);
-        let entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        let entries = self.entries.lock();
         entries
             .get(&tag)
             .is_some_and(|at| now.duration_since(*at) < Duration::from_secs(VERIFIED_SECONDS))
@@ -53,7 +54,7 @@ impl Verified {
     pub(super) fn insert(&self, account: &str, hash: &str, password: &str, now: Instant) {
         let tag = self.tag(account, hash, password);
         let lifetime = Duration::from_secs(VERIFIED_SECONDS);
-        let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.entries.lock();
         if entries.get(&tag).is_some_and(|at| now.duration_since(*at) < lifetime) {
             return;
         }
@@ -104,6 +105,6 @@ mod tests {
         for number in 0..=VERIFIED_MAX {
             verified.insert("alice", "hash", &number.to_string(), now);
         }
-        assert!(verified.entries.lock().unwrap().len() <= VERIFIED_MAX);
+        assert!(verified.entries.lock().len() <= VERIFIED_MAX);
     }
 }

@@ -2,7 +2,9 @@
 //!
 //! What is made of which part is left to who asks.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 /// What was made last, with the part that it was made of: as long as that is held, no other one is taken for it.
 #[derive(Debug)]
@@ -20,7 +22,7 @@ impl<P, T> Latest<P, T> {
     /// What was made last, if `is_same` says that the part is still the one it was made of; else what `make` gives,
     /// with the part.
     pub fn of(&self, is_same: impl FnOnce(&P) -> bool, make: impl FnOnce() -> (P, T)) -> Arc<T> {
-        let mut latest = self.made.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut latest = self.made.lock();
         if let Some((part, made)) = &*latest
             && is_same(part)
         {
@@ -35,7 +37,7 @@ impl<P, T> Latest<P, T> {
     /// What was made last, whoever asked for it.
     #[cfg(test)]
     pub fn known(&self) -> Option<Arc<T>> {
-        let latest = self.made.lock().unwrap_or_else(PoisonError::into_inner);
+        let latest = self.made.lock();
         latest.as_ref().map(|(_, made)| made.clone())
     }
 }

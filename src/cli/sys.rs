@@ -44,8 +44,8 @@ impl PeerService for NoPeers {
         _from: NodeId,
         route: &'a str,
         _request: Bytes,
-    ) -> Pin<Box<dyn Future<Output = Result<Bytes, String>> + Send + 'a>> {
-        Box::pin(async move { Err(format!("`{route}` is not answered while the node is being made")) })
+    ) -> Pin<Box<dyn Future<Output = Result<Bytes, argosy_cluster::PeerServiceError>> + Send + 'a>> {
+        Box::pin(async move { Err(format!("`{route}` is not answered while the node is being made").into()) })
     }
 }
 

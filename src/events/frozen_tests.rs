@@ -18,8 +18,8 @@ fn operation(verb: FileVerb) -> Event {
         path: VirtualPath::root(),
         target: None,
         bytes: 0,
-        micros: 0,
-        refused: None,
+        duration_us: 0,
+        outcome: EventOutcome::Denied(text()),
     })
 }
 
@@ -31,8 +31,17 @@ fn peer() -> SocketAddr {
     SocketAddr::from(([192, 0, 2, 7], 50_000))
 }
 
+/// Longer than the limit, which falls inside a multi-byte character.
 fn text() -> String {
-    "x".to_owned()
+    format!("\"\n}}{}", "é".repeat(limits::TEXT_BYTES_MAX))
+}
+
+fn request() -> AdminRequest {
+    AdminRequest {
+        actor: text(),
+        from: text(),
+        outcome: EventOutcome::Error(text()),
+    }
 }
 
 /// Of sessions, connections and files.
@@ -47,7 +56,7 @@ fn of_clients() -> Vec<(u32, &'static str, Event)> {
         method,
         session,
     };
-    let refused = Event::LoginRefused {
+    let refused = Event::LoginFailed {
         account: text(),
         peer: peer(),
         service: service.clone(),
@@ -76,7 +85,7 @@ fn of_clients() -> Vec<(u32, &'static str, Event)> {
     };
     vec![
         (10, "login-accepted", login),
-        (11, "login-refused", refused),
+        (11, "login-failed", refused),
         (12, "session-ended", ended),
         (13, "connection-refused", connection),
         (14, "connection-banned", banned),
@@ -85,14 +94,15 @@ fn of_clients() -> Vec<(u32, &'static str, Event)> {
         (22, "folder-listed", operation(FileVerb::Listed)),
         (23, "renamed", operation(FileVerb::Renamed)),
         (24, "file-deleted", operation(FileVerb::Deleted)),
-        (25, "folder-made", operation(FileVerb::FolderMade)),
+        (25, "folder-created", operation(FileVerb::FolderCreated)),
         (26, "folder-removed", operation(FileVerb::FolderRemoved)),
         (27, "attributes-set", operation(FileVerb::AttributesSet)),
         (28, "linked", operation(FileVerb::Linked)),
         (29, "upload-aborted", operation(FileVerb::UploadAborted)),
-        (30, "file-opened", operation(FileVerb::Opened)),
+        (30, "file-open-failed", operation(FileVerb::OpenFailed)),
         (31, "upload-continued", operation(FileVerb::UploadContinued)),
         (32, "download-aborted", operation(FileVerb::DownloadAborted)),
+        (33, "file-hashed", operation(FileVerb::Hashed)),
     ]
 }
 
@@ -101,41 +111,34 @@ fn of_changes() -> Vec<(u32, &'static str, Event)> {
     let changed = Event::CatalogChanged {
         actor: text(),
         from: text(),
+        protocol: "admin",
         revision: 1,
         objects: Vec::new(),
     };
-    let refused = Event::ChangeRefused {
+    let refused = Event::ChangeRejected {
         actor: text(),
         from: text(),
         protocol: "admin",
         reason: text(),
     };
     let token = Event::JoinTokenIssued {
-        actor: text(),
-        from: text(),
+        request: request(),
         valid_seconds: 1,
-        failed: None,
     };
     let removed = Event::NodeRemoved {
-        actor: text(),
-        from: text(),
+        request: request(),
         target: text(),
-        failed: None,
     };
     let moved = Event::LeadershipMoved {
-        actor: text(),
-        from: text(),
+        request: request(),
         target: text(),
-        failed: None,
     };
-    let closed = Event::SessionCloseAsked {
-        actor: text(),
-        from: text(),
-        session: text(),
+    let closed = Event::SessionCloseRequested {
+        request: request(),
+        session: SessionId(1),
         target: None,
-        failed: None,
     };
-    let own = Event::OwnCredentialChanged {
+    let own = Event::CredentialChanged {
         account: name(),
         peer: peer(),
         protocol: "https",
@@ -143,7 +146,7 @@ fn of_changes() -> Vec<(u32, &'static str, Event)> {
         subject: text(),
         revision: 1,
     };
-    let unknown = Event::ChangeUnknown {
+    let unknown = Event::ChangeOutcomeUnknown {
         actor: text(),
         from: text(),
         protocol: "https",
@@ -151,13 +154,13 @@ fn of_changes() -> Vec<(u32, &'static str, Event)> {
     };
     vec![
         (40, "catalog-changed", changed),
-        (41, "change-refused", refused),
+        (41, "change-rejected", refused),
         (42, "join-token-issued", token),
         (43, "node-removed", removed),
         (44, "leadership-moved", moved),
-        (45, "session-close-asked", closed),
-        (46, "own-credential-changed", own),
-        (47, "change-unknown", unknown),
+        (45, "session-close-requested", closed),
+        (46, "credential-changed", own),
+        (47, "change-outcome-unknown", unknown),
     ]
 }
 
@@ -178,7 +181,7 @@ fn of_nodes() -> Vec<(u32, &'static str, Event)> {
         address,
         reason: text(),
     };
-    let ban = Event::BanBegan {
+    let ban = Event::BanStarted {
         ban: name(),
         target: text(),
         reason: text(),
@@ -231,7 +234,7 @@ fn of_nodes() -> Vec<(u32, &'static str, Event)> {
         (50, "service-opened", opened),
         (51, "service-closed", closed),
         (52, "service-failed", failed),
-        (55, "ban-began", ban),
+        (55, "ban-started", ban),
         (56, "ban-ended", lifted),
         (57, "certificate-expiring", expiring),
         (58, "revocation-fetch-failed", fetch),
@@ -247,14 +250,27 @@ fn of_nodes() -> Vec<(u32, &'static str, Event)> {
     ]
 }
 
-/// The numbers that this room's source gives to events: `/// 40. ...` and `Uploaded = 20,`.
+/// Returns the event numbers assigned in the source: `Self::QuorumLost => 74,` and `Uploaded = 20,`.
 fn given() -> BTreeSet<u32> {
-    let lines = include_str!("mod.rs").lines().map(str::trim);
-    let number = |line: &str| match line.strip_prefix("/// ") {
-        Some(told) => told.split_once(". ")?.0.parse().ok(),
-        None => line.strip_suffix(',')?.split_once(" = ")?.1.parse().ok(),
-    };
-    lines.filter_map(number).collect()
+    let number = |line: &str| line.strip_suffix(',')?.rsplit_once(' ')?.1.parse().ok();
+    include_str!("mod.rs").lines().filter_map(number).collect()
+}
+
+#[test]
+fn every_event_is_one_line_with_the_envelope_first_and_bounded_text() {
+    for (number, name, event) in [of_clients(), of_changes(), of_nodes()].concat() {
+        let line = String::from_utf8(render("n1", "now", &event).unwrap()).unwrap();
+        let envelope = format!(r#"{{"time":"now","node":"n1","number":{number},"event":"{name}""#);
+        assert!(line.starts_with(&envelope) && !line.contains('\n'), "{line}");
+        let fields: serde_json::Map<String, Value> = serde_json::from_str(&line).unwrap();
+        for (key, value) in &fields {
+            assert_eq!(line.matches(&format!("\"{key}\":")).count(), 1, "{name}: {key}");
+            assert!(
+                value.as_str().map_or(0, str::len) <= limits::TEXT_BYTES_MAX,
+                "{name}: {key}"
+            );
+        }
+    }
 }
 
 #[test]

@@ -7,34 +7,26 @@ use std::fs::{DirBuilder, File};
 use std::io::Write;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use super::files::{begin, create, files, first_number, sync_folder};
+use super::metrics::Metrics;
 use super::stamp::Stamp;
 use super::tally::Tally;
 use super::{Event, limits, line};
 use crate::clock::{Clock, UnixMillis};
 
 /// Why the journal could not be opened.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("cannot open the event journal at {}", path.display())]
 pub struct JournalError {
     /// On which path.
     pub path: PathBuf,
     /// Why.
     pub source: std::io::Error,
-}
-
-impl std::fmt::Display for JournalError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "the event journal cannot be opened at {}", self.path.display())
-    }
-}
-
-impl std::error::Error for JournalError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        Some(&self.source)
-    }
 }
 
 /// Where events go; cheap to clone. The default one writes nowhere but counts (for tests of other rooms).
@@ -76,6 +68,11 @@ struct Open {
 impl Journal {
     /// Opens the journal in `folder`, going on after the last whole line; begins a thread that syncs.
     pub fn open(folder: &Path, node: &str, clock: Clock) -> Result<Self, JournalError> {
+        Self::open_with_metrics(folder, node, clock, &Metrics::default())
+    }
+
+    /// Like [`Journal::open`], and registers the journal's [`Tally`] in `metrics`.
+    pub fn open_with_metrics(folder: &Path, node: &str, clock: Clock, metrics: &Metrics) -> Result<Self, JournalError> {
         let fail = |source| JournalError {
             path: folder.to_owned(),
             source,
@@ -104,7 +101,7 @@ impl Journal {
             node: node.to_owned(),
             head: head(node),
             stamp: Stamp::default(),
-            tally: Tally::default(),
+            tally: Tally::new(metrics),
             open: Mutex::new(Some(open)),
             syncing: Mutex::default(),
             stopping: AtomicBool::new(false),
@@ -139,7 +136,7 @@ impl Journal {
         // All but the number is made before anybody has to wait for it.
         let now = self.inner.clock.now();
         let rest = line::render(node, &self.inner.stamp.of(now), &event);
-        let mut guard = self.inner.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut guard = self.inner.open.lock();
         let Some(open) = guard.as_mut() else { return };
         let written = match rest {
             Ok(rest) => open.append(&whole(head, open.next, &rest), now),
@@ -179,9 +176,9 @@ impl Journal {
 impl Inner {
     /// Syncs outside the lock, so that nobody waits for the disk to write an event.
     fn sync(&self) {
-        let _syncing = self.syncing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _syncing = self.syncing.lock();
         let (full, file, folder) = {
-            let mut guard = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut guard = self.open.lock();
             let Some(open) = guard.as_mut().filter(|open| open.unsynced) else {
                 return;
             };
@@ -288,6 +285,8 @@ mod tests {
     use std::fs::OpenOptions;
 
     use super::*;
+    use crate::events::{AdminRequest, EventOutcome};
+    use crate::ids::SessionId;
 
     fn lines(folder: &Path) -> Vec<serde_json::Value> {
         let mut all = Vec::new();
@@ -353,6 +352,7 @@ mod tests {
         open().record(Event::CatalogChanged {
             actor: "anna".to_owned(),
             from: "local socket".to_owned(),
+            protocol: "admin",
             revision: 7,
             objects: vec!["put account `partner`".to_owned(); 10_000],
         });
@@ -411,31 +411,27 @@ mod tests {
     fn what_was_asked_outside_the_catalog_is_written_with_actor_peer_and_outcome() {
         let folder = tempfile::tempdir().unwrap();
         let journal = Journal::open(folder.path(), "n", Clock::system()).unwrap();
-        let (actor, from) = ("anna".to_owned(), "192.0.2.7:4000".to_owned());
+        let request = |outcome| AdminRequest {
+            actor: "anna".to_owned(),
+            from: "192.0.2.7:4000".to_owned(),
+            outcome,
+        };
         journal.record(Event::JoinTokenIssued {
-            actor: actor.clone(),
-            from: from.clone(),
             valid_seconds: 60,
-            failed: None,
+            request: request(EventOutcome::Success),
         });
         journal.record(Event::NodeRemoved {
-            actor: actor.clone(),
-            from: from.clone(),
             target: "node-2".to_owned(),
-            failed: Some("no\nquorum".to_owned()),
+            request: request(EventOutcome::Error("no\nquorum".to_owned())),
         });
         journal.record(Event::LeadershipMoved {
-            actor: actor.clone(),
-            from: from.clone(),
             target: "node-2".to_owned(),
-            failed: None,
+            request: request(EventOutcome::Success),
         });
-        journal.record(Event::SessionCloseAsked {
-            actor,
-            from,
-            session: "00ff".to_owned(),
+        journal.record(Event::SessionCloseRequested {
+            session: SessionId(0xff),
             target: None,
-            failed: Some("no node has it".to_owned()),
+            request: request(EventOutcome::Error("no node has it".to_owned())),
         });
         let lines = lines(folder.path());
         let told: Vec<_> = lines
@@ -446,7 +442,7 @@ mod tests {
             (42, "join-token-issued"),
             (43, "node-removed"),
             (44, "leadership-moved"),
-            (45, "session-close-asked"),
+            (45, "session-close-requested"),
         ];
         assert_eq!(told, expected);
         for line in &lines {
@@ -457,16 +453,16 @@ mod tests {
         }
         assert_eq!(
             (&lines[0]["outcome"], &lines[0]["valid_seconds"]),
-            (&"done".into(), &60.into())
+            (&"success".into(), &60.into())
         );
         assert_eq!(
             (&lines[1]["outcome"], &lines[1]["reason"]),
-            (&"failed".into(), &"no\nquorum".into())
+            (&"error".into(), &"no\nquorum".into())
         );
         assert_eq!(lines[2]["target"], "node-2");
         assert_eq!(
             (&lines[3]["session"], &lines[3]["target"]),
-            (&"00ff".into(), &serde_json::Value::Null)
+            (&"000000000000000000000000000000ff".into(), &serde_json::Value::Null)
         );
     }
 
@@ -475,7 +471,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let journal = Journal::open(folder.path(), "n", Clock::system()).unwrap();
         let account = format!("x\n{{\"event\":\"login-accepted\"}}{}", "y".repeat(5000));
-        journal.record(Event::LoginRefused {
+        journal.record(Event::LoginFailed {
             account,
             peer: "127.0.0.1:1".parse().unwrap(),
             service: crate::ids::Name::parse("sftp").unwrap(),
@@ -485,7 +481,7 @@ mod tests {
         });
         let lines = lines(folder.path());
         assert_eq!(lines.len(), 1);
-        assert_eq!(lines[0]["event"], "login-refused");
+        assert_eq!(lines[0]["event"], "login-failed");
         assert_eq!(lines[0]["account"].as_str().unwrap().len(), limits::TEXT_BYTES_MAX);
     }
 }

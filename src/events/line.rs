@@ -1,420 +1,177 @@
-//! An event as one JSON line. Field names are part of the product: they are added to, never changed.
+//! The JSON envelope of an event, and serializers for fields that need a special format.
 
-use std::borrow::Cow;
+use std::fmt::Display;
 use std::net::SocketAddr;
 
-use serde::Serialize;
-use serde_json::{Value, json};
+use serde::ser::SerializeMap;
+use serde::{Serialize, Serializer};
 
-use super::{Event, FileOperation, FileVerb, limits};
+use super::{Event, limits};
 use crate::clock::UnixMillis;
 use crate::path::VirtualPath;
+
+/// Large enough that a typical line needs one allocation.
+const LINE_CAPACITY: usize = 512;
 
 #[derive(Serialize)]
 struct Line<'a> {
     time: &'a str,
     node: &'a str,
     number: u32,
-    event: &'static str,
     #[serde(flatten)]
-    fields: Fields<'a>,
+    event: &'a Event,
 }
 
-/// Operations on files are by far the most: their fields are written as they are, without a tree of values between.
-#[derive(Serialize)]
-#[serde(untagged)]
-#[expect(
-    clippy::large_enum_variant,
-    reason = "it lives for a moment, and most are the large one"
-)]
-enum Fields<'a> {
-    File(FileFields<'a>),
-    Other(Value),
-}
-
-#[derive(Serialize)]
-struct FileFields<'a> {
-    account: &'a str,
-    peer: SocketAddr,
-    protocol: &'static str,
-    session: String,
-    bytes: u64,
-    millis: u64,
-    micros: u64,
-    outcome: &'static str,
-    path: Cow<'a, str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    path_hex: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    target: Option<Cow<'a, str>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    target_hex: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    reason: Option<&'a str>,
-}
-
-/// Through what administrators change the catalog and ask for what lies outside of it.
-const ADMIN: &str = "admin";
-
-/// The event as one JSON object, all but its id.
+/// Serializes an event as a single-line JSON object. The journal prepends the `id` field.
 pub(super) fn render(node: &str, time: &str, event: &Event) -> serde_json::Result<Vec<u8>> {
-    let (number, name, fields) = describe(event);
-    serde_json::to_vec(&Line {
-        time,
-        node,
-        number,
-        event: name,
-        fields,
-    })
+    let number = event.number();
+    let mut json = Vec::with_capacity(LINE_CAPACITY);
+    serde_json::to_writer(
+        &mut json,
+        &Line {
+            time,
+            node,
+            number,
+            event,
+        },
+    )?;
+    Ok(json)
 }
 
-/// The event's number, its name and its fields.
-fn describe(event: &Event) -> (u32, &'static str, Fields<'_>) {
-    let (number, name, fields) = match event {
-        Event::NodeStarted { version } => (1, "node-started", json!({ "version": version })),
-        Event::NodeStopped { reason } => (2, "node-stopped", json!({ "reason": cut(reason) })),
-        Event::LoginAccepted {
-            account,
-            peer,
-            service,
-            protocol,
-            method,
-            session,
-        } => (
-            10,
-            "login-accepted",
-            json!({ "account": account.as_str(), "peer": peer, "service": service.as_str(), "protocol": protocol,
-                "method": method, "session": session.to_string() }),
-        ),
-        Event::LoginRefused {
-            account,
-            peer,
-            service,
-            protocol,
-            method,
-            reason,
-        } => (
-            11,
-            "login-refused",
-            json!({ "account": cut(account), "peer": peer, "service": service.as_str(), "protocol": protocol,
-                "method": method, "reason": cut(reason) }),
-        ),
-        Event::SessionEnded {
-            account,
-            peer,
-            protocol,
-            session,
-            reason,
-            bytes_in,
-            bytes_out,
-        } => (
-            12,
-            "session-ended",
-            json!({ "account": account.as_str(), "peer": peer, "protocol": protocol, "session": session.to_string(),
-                "reason": cut(reason), "bytes_in": bytes_in, "bytes_out": bytes_out }),
-        ),
-        Event::ConnectionRefused { peer, service, reason } => (
-            13,
-            "connection-refused",
-            json!({ "peer": peer, "service": service.as_str(), "reason": cut(reason) }),
-        ),
-        Event::ConnectionBanned { peer, service, reason } => (
-            14,
-            "connection-banned",
-            json!({ "peer": peer, "service": service.as_str(), "reason": cut(reason) }),
-        ),
-        Event::FileOperation(operation) => {
-            let fields = Fields::File(file_fields(operation));
-            return (operation.verb as u32, verb_name(operation.verb), fields);
-        }
-        Event::CatalogChanged {
-            actor,
-            from,
-            revision,
-            objects,
-        } => (
-            40,
-            "catalog-changed",
-            json!({ "actor": cut(actor), "from": cut(from), "protocol": ADMIN, "revision": revision, "objects": objects }),
-        ),
-        Event::ChangeRefused {
-            actor,
-            from,
-            protocol,
-            reason,
-        } => (
-            41,
-            "change-refused",
-            json!({ "actor": cut(actor), "from": cut(from), "protocol": protocol, "reason": cut(reason) }),
-        ),
-        Event::JoinTokenIssued {
-            actor,
-            from,
-            valid_seconds,
-            failed,
-        } => (
-            42,
-            "join-token-issued",
-            asked(
-                actor,
-                from,
-                failed.as_deref(),
-                json!({ "valid_seconds": valid_seconds }),
-            ),
-        ),
-        Event::NodeRemoved {
-            actor,
-            from,
-            target,
-            failed,
-        } => (
-            43,
-            "node-removed",
-            asked(actor, from, failed.as_deref(), json!({ "target": cut(target) })),
-        ),
-        Event::LeadershipMoved {
-            actor,
-            from,
-            target,
-            failed,
-        } => (
-            44,
-            "leadership-moved",
-            asked(actor, from, failed.as_deref(), json!({ "target": cut(target) })),
-        ),
-        Event::SessionCloseAsked {
-            actor,
-            from,
-            session,
-            target,
-            failed,
-        } => (
-            45,
-            "session-close-asked",
-            asked(
-                actor,
-                from,
-                failed.as_deref(),
-                json!({ "session": cut(session), "target": target.as_deref().map(cut) }),
-            ),
-        ),
-        Event::OwnCredentialChanged {
-            account,
-            peer,
-            protocol,
-            change,
-            subject,
-            revision,
-        } => (
-            46,
-            "own-credential-changed",
-            json!({ "account": account.as_str(), "from": peer.ip(), "peer": peer, "protocol": protocol, "change": change,
-                "subject": cut(subject), "revision": revision }),
-        ),
-        Event::ChangeUnknown {
-            actor,
-            from,
-            protocol,
-            reason,
-        } => (
-            47,
-            "change-unknown",
-            json!({ "actor": cut(actor), "from": cut(from), "protocol": protocol, "reason": cut(reason) }),
-        ),
-        Event::ServiceOpened { service, address } => (
-            50,
-            "service-opened",
-            json!({ "service": service.as_str(), "address": address }),
-        ),
-        Event::ServiceClosed {
-            service,
-            address,
-            reason,
-        } => (
-            51,
-            "service-closed",
-            json!({ "service": service.as_str(), "address": address, "reason": cut(reason) }),
-        ),
-        Event::ServiceFailed {
-            service,
-            address,
-            reason,
-        } => (
-            52,
-            "service-failed",
-            json!({ "service": service.as_str(), "address": address, "reason": cut(reason) }),
-        ),
-        Event::BanBegan {
-            ban,
-            target,
-            reason,
-            until,
-            automatic,
-        } => (
-            55,
-            "ban-began",
-            json!({ "ban": ban.as_str(), "target": target, "reason": cut(reason),
-                "until": until.map(UnixMillis::to_rfc3339), "automatic": automatic }),
-        ),
-        Event::BanEnded { ban, target, reason } => (
-            56,
-            "ban-ended",
-            json!({ "ban": ban.as_str(), "target": target, "reason": reason }),
-        ),
-        Event::CertificateExpiring {
-            what,
-            name,
-            subject,
-            not_after,
-            days,
-        } => (
-            57,
-            "certificate-expiring",
-            json!({ "what": what, "name": name.as_str(), "subject": cut(subject),
-                "not_after": not_after.to_rfc3339(), "days": days }),
-        ),
-        Event::RevocationFetchFailed { authority, url, reason } => (
-            58,
-            "revocation-fetch-failed",
-            json!({ "authority": authority.as_str(), "url": cut(url), "reason": cut(reason) }),
-        ),
-        Event::StorageUnhealthy { storage, reason } => (
-            60,
-            "storage-unhealthy",
-            json!({ "storage": storage.as_str(), "reason": cut(reason) }),
-        ),
-        Event::StorageRecovered { storage } => (61, "storage-recovered", json!({ "storage": storage.as_str() })),
-        Event::NodeAdmitted {
-            target,
-            target_id,
-            address,
-        } => (
-            70,
-            "node-admitted",
-            json!({ "target": target, "target_id": target_id, "address": address }),
-        ),
-        Event::NodePromoted { target, target_id } => {
-            (71, "node-promoted", json!({ "target": target, "target_id": target_id }))
-        }
-        Event::NodeLeft { target, target_id } => (72, "node-left", json!({ "target": target, "target_id": target_id })),
-        Event::LeaderChanged { leader, term } => (73, "leader-changed", json!({ "leader": leader, "term": term })),
-        Event::QuorumLost => (74, "quorum-lost", json!({})),
-        Event::QuorumRegained { millis } => (75, "quorum-regained", json!({ "millis": millis })),
-        Event::JoinRefused { name, peer, reason } => (
-            76,
-            "join-refused",
-            json!({ "name": cut(name), "peer": peer, "reason": cut(reason) }),
-        ),
-    };
-    (number, name, Fields::Other(fields))
+/// Writes at most [`limits::TEXT_BYTES_MAX`] bytes of `text`.
+pub(super) fn truncated<S: Serializer>(text: &str, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(&text[..text.floor_char_boundary(limits::TEXT_BYTES_MAX)])
 }
 
-fn file_fields(operation: &FileOperation) -> FileFields<'_> {
-    let (path, path_hex) = text_of(&operation.path);
-    let target = operation.target.as_ref().map(text_of);
-    let (target, target_hex) = target.map_or((None, None), |(text, hex)| (Some(text), hex));
-    FileFields {
-        account: operation.account.as_str(),
-        peer: operation.peer,
-        protocol: operation.protocol,
-        session: operation.session.to_string(),
-        bytes: operation.bytes,
-        millis: operation.micros / 1000,
-        micros: operation.micros,
-        outcome: if operation.refused.is_some() { "refused" } else { "done" },
-        path,
-        path_hex,
-        target,
-        target_hex,
-        reason: operation.refused.as_deref().map(cut),
+pub(super) fn display<S: Serializer>(value: &impl Display, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(value)
+}
+
+pub(super) fn rfc3339<S: Serializer>(time: &UnixMillis, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(&time.to_rfc3339())
+}
+
+pub(super) fn optional_rfc3339<S: Serializer>(time: &Option<UnixMillis>, serializer: S) -> Result<S::Ok, S::Error> {
+    time.map(UnixMillis::to_rfc3339).serialize(serializer)
+}
+
+/// Writes the fields `millis` and `duration_us`.
+pub(super) fn duration<S: Serializer>(micros: &u64, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_map([("millis", micros / 1000), ("duration_us", *micros)])
+}
+
+/// Writes the field `peer`, and its IP address as `from`, which every event about a change has.
+pub(super) fn peer_and_ip<S: Serializer>(peer: &SocketAddr, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_map([("from", peer.ip().to_string()), ("peer", peer.to_string())])
+}
+
+pub(super) fn path<S: Serializer>(path: &VirtualPath, serializer: S) -> Result<S::Ok, S::Error> {
+    path_fields("path", path, serializer)
+}
+
+pub(super) fn target<S: Serializer>(target: &Option<VirtualPath>, serializer: S) -> Result<S::Ok, S::Error> {
+    match target {
+        Some(target) => path_fields("target", target, serializer),
+        None => serializer.serialize_none(),
     }
 }
 
-/// What an administrator asked for outside of the catalog, with what became of it.
-fn asked(actor: &str, from: &str, failed: Option<&str>, mut fields: Value) -> Value {
-    fields["actor"] = cut(actor).into();
-    fields["from"] = cut(from).into();
-    fields["protocol"] = ADMIN.into();
-    fields["outcome"] = if failed.is_some() { "failed" } else { "done" }.into();
-    if let Some(reason) = failed {
-        fields["reason"] = cut(reason).into();
-    }
-    fields
-}
-
-/// The event's name for a file verb.
-pub(super) fn verb_name(verb: FileVerb) -> &'static str {
-    match verb {
-        FileVerb::Uploaded => "file-uploaded",
-        FileVerb::Downloaded => "file-downloaded",
-        FileVerb::Listed => "folder-listed",
-        FileVerb::Renamed => "renamed",
-        FileVerb::Deleted => "file-deleted",
-        FileVerb::FolderMade => "folder-made",
-        FileVerb::FolderRemoved => "folder-removed",
-        FileVerb::AttributesSet => "attributes-set",
-        FileVerb::Linked => "linked",
-        FileVerb::UploadAborted => "upload-aborted",
-        FileVerb::Opened => "file-opened",
-        FileVerb::UploadContinued => "upload-continued",
-        FileVerb::DownloadAborted => "download-aborted",
-    }
-}
-
-/// A path as text; where its bytes are not UTF-8, also the bytes in hexadecimal, so that nothing is lost.
-fn text_of(path: &VirtualPath) -> (Cow<'_, str>, Option<String>) {
+/// Writes the field `key`. If the path is not UTF-8, that text is lossy and `<key>_hex` has the exact bytes.
+fn path_fields<S: Serializer>(key: &str, path: &VirtualPath, serializer: S) -> Result<S::Ok, S::Error> {
+    let mut map = serializer.serialize_map(None)?;
     match std::str::from_utf8(path.as_bytes()) {
-        Ok(text) => (text.into(), None),
+        Ok(text) => map.serialize_entry(key, text)?,
         Err(_) => {
-            let hex = path.as_bytes().iter().map(|byte| format!("{byte:02x}")).collect();
-            (path.to_string().into(), Some(hex))
+            map.serialize_entry(key, &format_args!("{path}"))?;
+            map.serialize_entry(&format_args!("{key}_hex"), &hex::encode(path.as_bytes()))?;
         }
     }
-}
-
-/// Text from outside, bounded. JSON escapes what could forge a line.
-fn cut(text: &str) -> &str {
-    let mut end = text.len().min(limits::TEXT_BYTES_MAX);
-    while !text.is_char_boundary(end) {
-        end -= 1;
-    }
-    &text[..end]
+    map.end()
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+    use crate::events::{EventOutcome, FileOperation, FileVerb};
     use crate::ids::{Name, SessionId};
 
+    fn peer() -> SocketAddr {
+        SocketAddr::from(([192, 0, 2, 7], 50_000))
+    }
+
+    fn operation(verb: FileVerb, path: &[u8], target: Option<&[u8]>, outcome: EventOutcome) -> Event {
+        Event::FileOperation(FileOperation {
+            verb,
+            account: Name::parse("alice").unwrap(),
+            peer: peer(),
+            protocol: "sftp",
+            session: SessionId(1),
+            bytes: 5,
+            duration_us: 2_500,
+            outcome,
+            path: VirtualPath::parse(path).unwrap(),
+            target: target.map(|target| VirtualPath::parse(target).unwrap()),
+        })
+    }
+
+    fn line(event: &Event) -> String {
+        String::from_utf8(render("n1", "now", event).unwrap()).unwrap()
+    }
+
     #[test]
-    fn what_was_refused_to_an_account_is_found_as_the_readme_says() {
-        let alice = Name::parse("alice").unwrap();
-        let peer = SocketAddr::from(([192, 0, 2, 7], 50_000));
-        let login = Event::LoginRefused {
-            account: alice.to_string(),
-            peer,
+    fn file_events_preserve_hostile_and_non_utf8_paths() {
+        let shared = concat!(
+            r#"{"time":"now","node":"n1","number":23,"event":"renamed","account":"alice","peer":"192.0.2.7:50000","#,
+            r#""protocol":"sftp","session":"00000000000000000000000000000001","bytes":5,"millis":2,"duration_us":2500,"#,
+        );
+        for (event, expected) in [
+            (
+                operation(FileVerb::Renamed, b"/a\n\"", None, EventOutcome::Success),
+                r#""outcome":"success","path":"/a\n\""}"#,
+            ),
+            (
+                operation(
+                    FileVerb::Renamed,
+                    b"/\xff",
+                    Some(b"/b"),
+                    EventOutcome::Denied("no".to_owned()),
+                ),
+                r#""outcome":"denied","reason":"no","path":"/�","path_hex":"2fff","target":"/b"}"#,
+            ),
+            (
+                operation(
+                    FileVerb::Renamed,
+                    b"/a",
+                    Some(b"/\xfe\n"),
+                    EventOutcome::Error("full".to_owned()),
+                ),
+                r#""outcome":"error","reason":"full","path":"/a","target":"/�\\n","target_hex":"2ffe0a"}"#,
+            ),
+        ] {
+            assert_eq!(line(&event), format!("{shared}{expected}"));
+        }
+    }
+
+    #[test]
+    fn the_readme_command_finds_failed_logins_and_operations() {
+        let login = Event::LoginFailed {
+            account: "alice".to_owned(),
+            peer: peer(),
             service: Name::parse("sftp").unwrap(),
             protocol: "sftp",
             method: "password",
             reason: "the account is disabled".to_owned(),
         };
-        let upload = Event::FileOperation(FileOperation {
-            verb: FileVerb::Uploaded,
-            account: alice,
-            peer,
-            protocol: "sftp",
-            session: SessionId(1),
-            path: VirtualPath::root(),
-            target: None,
-            bytes: 0,
-            micros: 0,
-            refused: Some("the account may not `write` here".to_owned()),
-        });
+        let upload = |outcome| operation(FileVerb::Uploaded, b"/a", None, outcome);
         let readme = include_str!("../../README.md");
-        for (event, refused) in [(login, r#""login-refused""#), (upload, r#""outcome":"refused""#)] {
-            let line = String::from_utf8(render("n1", "now", &event).unwrap()).unwrap();
-            for sought in [r#""account":"alice""#, refused] {
+        for (event, pattern) in [
+            (login, r#""login-failed""#),
+            (upload(EventOutcome::Denied(String::new())), r#""outcome":"denied""#),
+            (upload(EventOutcome::Error(String::new())), r#""outcome":"error""#),
+        ] {
+            let line = line(&event);
+            for sought in [r#""account":"alice""#, pattern] {
                 assert!(line.contains(sought), "{sought} is not in {line}");
                 assert!(readme.contains(sought), "{sought} is not in the README");
             }

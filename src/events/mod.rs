@@ -6,10 +6,13 @@ mod files;
 mod journal;
 pub mod limits;
 mod line;
+pub mod metrics;
 mod stamp;
 pub mod tally;
 
 use std::net::SocketAddr;
+
+use serde::Serialize;
 
 pub use journal::{Journal, JournalError};
 pub use tally::Tally;
@@ -18,230 +21,393 @@ use crate::clock::UnixMillis;
 use crate::ids::{Name, SessionId};
 use crate::path::VirtualPath;
 
-/// What happened. A number never changes its meaning.
-#[derive(Debug, Clone)]
+/// An entry of the journal.
+///
+/// The variant's name in kebab case is the `event` field of the JSON line, and the variant's fields follow it. Names,
+/// fields and [numbers](Self::number) are a public interface: add new ones, but do not change existing ones.
+/// Serialize every `String` with `line::truncated`, so that a client cannot make a line arbitrarily long.
+#[derive(Debug, Clone, Serialize)]
+#[serde(tag = "event", rename_all = "kebab-case")]
 #[expect(missing_docs, reason = "fields carry the names used in the journal")]
 pub enum Event {
-    /// 1. A node began to serve.
+    /// The node started.
     NodeStarted { version: &'static str },
-    /// 2. A node ended in order.
-    NodeStopped { reason: String },
-    /// 10. A login was accepted.
+    /// The node shut down cleanly.
+    NodeStopped {
+        #[serde(serialize_with = "line::truncated")]
+        reason: String,
+    },
+    /// A login succeeded.
     LoginAccepted {
         account: Name,
         peer: SocketAddr,
         service: Name,
         protocol: &'static str,
         method: &'static str,
+        #[serde(serialize_with = "line::display")]
         session: SessionId,
     },
-    /// 11. A login was refused; `account` is what the peer claimed, bounded.
-    LoginRefused {
+    /// A login failed. `account` is the name that the client sent.
+    LoginFailed {
+        #[serde(serialize_with = "line::truncated")]
         account: String,
         peer: SocketAddr,
         service: Name,
         protocol: &'static str,
         method: &'static str,
+        #[serde(serialize_with = "line::truncated")]
         reason: String,
     },
-    /// 12. A session ended.
+    /// A session ended.
     SessionEnded {
         account: Name,
         peer: SocketAddr,
         protocol: &'static str,
+        #[serde(serialize_with = "line::display")]
         session: SessionId,
+        #[serde(serialize_with = "line::truncated")]
         reason: String,
         bytes_in: u64,
         bytes_out: u64,
     },
-    /// 13. A connection was refused or ended before a login.
+    /// A connection was rejected or closed before login.
     ConnectionRefused {
         peer: SocketAddr,
         service: Name,
+        #[serde(serialize_with = "line::truncated")]
         reason: String,
     },
-    /// 14. A connection was refused by a ban of its address.
+    /// A connection was rejected because its address is banned.
     ConnectionBanned {
         peer: SocketAddr,
         service: Name,
+        #[serde(serialize_with = "line::truncated")]
         reason: String,
     },
-    /// 20 and on. An operation on a file or folder was done, or was refused.
-    FileOperation(FileOperation),
-    /// 40. The catalog was changed through this node.
+    /// The catalog was changed through this node.
     CatalogChanged {
+        #[serde(serialize_with = "line::truncated")]
         actor: String,
+        #[serde(serialize_with = "line::truncated")]
         from: String,
+        protocol: &'static str,
         revision: u64,
         objects: Vec<String>,
     },
-    /// 41. A change was refused.
-    ChangeRefused {
+    /// A change to the catalog was rejected.
+    ChangeRejected {
+        #[serde(serialize_with = "line::truncated")]
         actor: String,
+        #[serde(serialize_with = "line::truncated")]
         from: String,
         protocol: &'static str,
+        #[serde(serialize_with = "line::truncated")]
         reason: String,
     },
-    /// 42. A join token was asked for; `failed`: why none was issued. The token itself is in no event.
+    /// A join token was requested. The token itself is never recorded.
     JoinTokenIssued {
-        actor: String,
-        from: String,
+        #[serde(flatten)]
+        request: AdminRequest,
         valid_seconds: u64,
-        failed: Option<String>,
     },
-    /// 43. The removal of a node was asked for; `failed`: why it was not done, or not as far as is known.
+    /// The removal of the node `target` was requested.
     NodeRemoved {
-        actor: String,
-        from: String,
+        #[serde(flatten)]
+        request: AdminRequest,
+        #[serde(serialize_with = "line::truncated")]
         target: String,
-        failed: Option<String>,
     },
-    /// 44. Moving the leadership was asked for; `failed`: why it was not moved, or not as far as is known.
+    /// A leadership transfer to the node `target` was requested.
     LeadershipMoved {
-        actor: String,
-        from: String,
+        #[serde(flatten)]
+        request: AdminRequest,
+        #[serde(serialize_with = "line::truncated")]
         target: String,
-        failed: Option<String>,
     },
-    /// 45. The close of a session was asked for; `target` is its node, where one was found to have it.
-    SessionCloseAsked {
-        actor: String,
-        from: String,
-        session: String,
+    /// Closing a session was requested. `target` is the node on which it was found.
+    SessionCloseRequested {
+        #[serde(flatten)]
+        request: AdminRequest,
+        #[serde(serialize_with = "line::display")]
+        session: SessionId,
         target: Option<String>,
-        failed: Option<String>,
     },
-    /// 46. An account has changed what lets it in, by itself, through this node.
-    OwnCredentialChanged {
+    /// An account changed one of its own credentials through this node.
+    CredentialChanged {
         account: Name,
+        #[serde(flatten, serialize_with = "line::peer_and_ip")]
         peer: SocketAddr,
         protocol: &'static str,
-        /// `password-changed`, `key-added`, `key-deleted`, `token-made` or `token-deleted`.
+        /// `password-changed`, `key-added`, `key-deleted`, `token-created` or `token-deleted`.
         change: &'static str,
-        /// A key's fingerprint or a token's name; empty for the password.
+        /// The key's fingerprint or the token's name. Empty for the password.
+        #[serde(serialize_with = "line::truncated")]
         subject: String,
         revision: u64,
     },
-    /// 47. It is not known whether a change was made; where it was, the catalog's history tells.
-    ChangeUnknown {
+    /// A change may or may not have been committed. If it was, it appears in the catalog's history.
+    ChangeOutcomeUnknown {
+        #[serde(serialize_with = "line::truncated")]
         actor: String,
+        #[serde(serialize_with = "line::truncated")]
         from: String,
         protocol: &'static str,
+        #[serde(serialize_with = "line::truncated")]
         reason: String,
     },
-    /// 50. A port was opened.
+    /// A port was opened.
     ServiceOpened { service: Name, address: SocketAddr },
-    /// 51. A port was closed.
+    /// A port was closed.
     ServiceClosed {
         service: Name,
         address: SocketAddr,
+        #[serde(serialize_with = "line::truncated")]
         reason: String,
     },
-    /// 52. A port could not be opened.
+    /// A port could not be opened.
     ServiceFailed {
         service: Name,
         address: SocketAddr,
+        #[serde(serialize_with = "line::truncated")]
         reason: String,
     },
-    /// 55. This node began to keep a ban.
-    BanBegan {
+    /// This node started enforcing a ban. `target` is a network or an account.
+    BanStarted {
         ban: Name,
-        /// A network or an account.
+        #[serde(serialize_with = "line::truncated")]
         target: String,
+        #[serde(serialize_with = "line::truncated")]
         reason: String,
+        #[serde(serialize_with = "line::optional_rfc3339")]
         until: Option<UnixMillis>,
         automatic: bool,
     },
-    /// 56. This node keeps a ban no more.
+    /// This node stopped enforcing a ban.
     BanEnded {
         ban: Name,
+        #[serde(serialize_with = "line::truncated")]
         target: String,
         reason: &'static str,
     },
-    /// 57. What a service, a host key or an authority shows or trusts ends in so many days, or has (0).
+    /// A certificate or CRL expires in `days` days, or has expired (0).
     CertificateExpiring {
         /// `certificate`, `host-certificate`, `authority` or `revocation-list`.
         what: &'static str,
-        /// Of the certificate, the host key or the authority in the catalog.
+        /// The name of the certificate, host key or authority in the catalog.
         name: Name,
-        /// Whom it is for; of a host certificate, its id.
+        /// The certificate's subject, or the key ID of an SSH host certificate.
+        #[serde(serialize_with = "line::truncated")]
         subject: String,
+        #[serde(serialize_with = "line::rfc3339")]
         not_after: UnixMillis,
         days: u32,
     },
-    /// 58. A newer revocation list could not be fetched, or was not fit; told once until it succeeds.
+    /// A CRL could not be fetched or was invalid. Recorded once until a fetch succeeds.
     RevocationFetchFailed {
         authority: Name,
+        #[serde(serialize_with = "line::truncated")]
         url: String,
+        #[serde(serialize_with = "line::truncated")]
         reason: String,
     },
-    /// 60. A storage could not be used as it should; told once until it works again.
-    StorageUnhealthy { storage: Name, reason: String },
-    /// 61. A storage that was unhealthy has taken an upload again, or its root was missing and is found again.
+    /// A storage failed. Recorded once until it recovers.
+    StorageUnhealthy {
+        storage: Name,
+        #[serde(serialize_with = "line::truncated")]
+        reason: String,
+    },
+    /// An unhealthy storage accepted an upload, or its missing root reappeared.
     StorageRecovered { storage: Name },
-    // From here on: what a node sees, each for itself.
-    /// 70. A node became a member of the cluster; it learns, and has no vote yet.
+    // Every node records the following cluster events as it observes them.
+    /// A node joined the cluster as a learner.
     NodeAdmitted {
+        #[serde(serialize_with = "line::truncated")]
         target: String,
         target_id: u64,
         address: SocketAddr,
     },
-    /// 71. A member has caught up and votes.
-    NodePromoted { target: String, target_id: u64 },
-    /// 72. A node is a member no more.
-    NodeLeft { target: String, target_id: u64 },
-    /// 73. Another node leads, or the same one again after an election.
-    LeaderChanged { leader: String, term: u64 },
-    /// 74. No quorum was heard for a while: changes are refused, logins and transfers go on.
+    /// A learner caught up and became a voter.
+    NodePromoted {
+        #[serde(serialize_with = "line::truncated")]
+        target: String,
+        target_id: u64,
+    },
+    /// A node left the cluster.
+    NodeLeft {
+        #[serde(serialize_with = "line::truncated")]
+        target: String,
+        target_id: u64,
+    },
+    /// A leader was elected, possibly the same node again.
+    LeaderChanged {
+        #[serde(serialize_with = "line::truncated")]
+        leader: String,
+        term: u64,
+    },
+    /// This node lost contact with the quorum. Changes are rejected; logins and transfers continue.
     QuorumLost,
-    /// 75. A quorum is heard again, after so long.
+    /// This node regained contact with the quorum after `millis` milliseconds.
     QuorumRegained { millis: u64 },
-    /// 76. A machine that asked this node to let it into the cluster was refused; `name` is what it called itself.
+    /// A request to join the cluster was rejected. `name` is the name that the peer sent.
     JoinRefused {
+        #[serde(serialize_with = "line::truncated")]
         name: String,
         peer: SocketAddr,
+        #[serde(serialize_with = "line::truncated")]
         reason: String,
     },
+    /// An operation on a file or folder. Its [`FileVerb`] supplies the event's name and number.
+    #[serde(untagged)]
+    FileOperation(FileOperation),
+}
+
+impl Event {
+    /// Returns the stable number that identifies this type of event.
+    pub fn number(&self) -> u32 {
+        match self {
+            Self::NodeStarted { .. } => 1,
+            Self::NodeStopped { .. } => 2,
+            Self::LoginAccepted { .. } => 10,
+            Self::LoginFailed { .. } => 11,
+            Self::SessionEnded { .. } => 12,
+            Self::ConnectionRefused { .. } => 13,
+            Self::ConnectionBanned { .. } => 14,
+            Self::FileOperation(operation) => operation.verb as u32,
+            Self::CatalogChanged { .. } => 40,
+            Self::ChangeRejected { .. } => 41,
+            Self::JoinTokenIssued { .. } => 42,
+            Self::NodeRemoved { .. } => 43,
+            Self::LeadershipMoved { .. } => 44,
+            Self::SessionCloseRequested { .. } => 45,
+            Self::CredentialChanged { .. } => 46,
+            Self::ChangeOutcomeUnknown { .. } => 47,
+            Self::ServiceOpened { .. } => 50,
+            Self::ServiceClosed { .. } => 51,
+            Self::ServiceFailed { .. } => 52,
+            Self::BanStarted { .. } => 55,
+            Self::BanEnded { .. } => 56,
+            Self::CertificateExpiring { .. } => 57,
+            Self::RevocationFetchFailed { .. } => 58,
+            Self::StorageUnhealthy { .. } => 60,
+            Self::StorageRecovered { .. } => 61,
+            Self::NodeAdmitted { .. } => 70,
+            Self::NodePromoted { .. } => 71,
+            Self::NodeLeft { .. } => 72,
+            Self::LeaderChanged { .. } => 73,
+            Self::QuorumLost => 74,
+            Self::QuorumRegained { .. } => 75,
+            Self::JoinRefused { .. } => 76,
+        }
+    }
+}
+
+/// The result of an operation, written as the fields `outcome` and, unless it succeeded, `reason`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(tag = "outcome", content = "reason", rename_all = "kebab-case")]
+pub enum EventOutcome {
+    /// The server reported no error.
+    Success,
+    /// A permission, restriction or limit did not allow the operation.
+    Denied(#[serde(serialize_with = "line::truncated")] String),
+    /// The operation failed for any other reason, such as a missing file or a full disk.
+    Error(#[serde(serialize_with = "line::truncated")] String),
+}
+
+impl EventOutcome {
+    /// Returns the value of the `outcome` field, which is also the label in metrics.
+    pub fn as_str(&self) -> &'static str {
+        match self {
+            Self::Success => "success",
+            Self::Denied(_) => "denied",
+            Self::Error(_) => "error",
+        }
+    }
+}
+
+/// The fields shared by admin API requests that do not change the catalog. Adds `"protocol":"admin"` to the line.
+#[derive(Debug, Clone, Serialize)]
+#[serde(tag = "protocol", rename = "admin")]
+pub struct AdminRequest {
+    /// The administrator or API token.
+    #[serde(serialize_with = "line::truncated")]
+    pub actor: String,
+    /// The client's address, or `local socket`.
+    #[serde(serialize_with = "line::truncated")]
+    pub from: String,
+    /// The result as far as this node knows: a request that timed out may still have taken effect.
+    #[serde(flatten)]
+    pub outcome: EventOutcome,
 }
 
 /// One operation of one session on one path.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize)]
 #[expect(missing_docs, reason = "fields carry the names used in the journal")]
 pub struct FileOperation {
+    #[serde(rename = "event")]
     pub verb: FileVerb,
     pub account: Name,
     pub peer: SocketAddr,
     pub protocol: &'static str,
+    #[serde(serialize_with = "line::display")]
     pub session: SessionId,
-    pub path: VirtualPath,
-    /// The second path of a rename or link; of a symbolic link, where it leads.
-    pub target: Option<VirtualPath>,
     /// Bytes moved, for transfers.
     pub bytes: u64,
-    /// Microseconds that it took; of a transfer, those from open to close.
-    pub micros: u64,
-    /// `None`: done; else why not.
-    pub refused: Option<String>,
+    /// The duration in microseconds; for a transfer, from open to close.
+    #[serde(flatten, serialize_with = "line::duration")]
+    pub duration_us: u64,
+    #[serde(flatten)]
+    pub outcome: EventOutcome,
+    #[serde(flatten, serialize_with = "line::path")]
+    pub path: VirtualPath,
+    /// The second path of a rename or hard link, or the target of a symbolic link.
+    #[serde(flatten, serialize_with = "line::target")]
+    pub target: Option<VirtualPath>,
 }
 
-/// What was done to a file or folder.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the words say it")]
+/// The type of a [`FileOperation`]. The discriminant is the event's number.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(into = "&'static str")]
+#[expect(missing_docs, reason = "the names are self-explanatory")]
 pub enum FileVerb {
     Uploaded = 20,
     Downloaded = 21,
     Listed = 22,
     Renamed = 23,
     Deleted = 24,
-    FolderMade = 25,
+    FolderCreated = 25,
     FolderRemoved = 26,
     AttributesSet = 27,
     Linked = 28,
     UploadAborted = 29,
-    Opened = 30,
-    /// Some bytes of an upload in steps came, and it waits for the next.
+    /// A file could not be opened. A successful open is recorded as a transfer when the file is closed.
+    OpenFailed = 30,
+    /// A resumable upload received a chunk and is waiting for the next.
     UploadContinued = 31,
     DownloadAborted = 32,
+    /// A client requested the checksum of a file by its path.
+    Hashed = 33,
+}
+
+/// The event's name, which is also the `operation` label in metrics.
+impl From<FileVerb> for &'static str {
+    fn from(verb: FileVerb) -> Self {
+        match verb {
+            FileVerb::Uploaded => "file-uploaded",
+            FileVerb::Downloaded => "file-downloaded",
+            FileVerb::Listed => "folder-listed",
+            FileVerb::Renamed => "renamed",
+            FileVerb::Deleted => "file-deleted",
+            FileVerb::FolderCreated => "folder-created",
+            FileVerb::FolderRemoved => "folder-removed",
+            FileVerb::AttributesSet => "attributes-set",
+            FileVerb::Linked => "linked",
+            FileVerb::UploadAborted => "upload-aborted",
+            FileVerb::OpenFailed => "file-open-failed",
+            FileVerb::UploadContinued => "upload-continued",
+            FileVerb::DownloadAborted => "download-aborted",
+            FileVerb::Hashed => "file-hashed",
+        }
+    }
 }
 
 #[cfg(test)]

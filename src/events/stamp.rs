@@ -1,8 +1,7 @@
 //! Local time with its offset as text; what two events of one second have in common is made once.
 
-use std::sync::{Mutex, PoisonError};
-
 use jiff::tz::TimeZone;
+use parking_lot::Mutex;
 
 use crate::clock::UnixMillis;
 
@@ -24,7 +23,7 @@ impl Stamp {
     /// `at` with milliseconds.
     pub(super) fn of(&self, at: UnixMillis) -> String {
         let (second, millis) = (at.0.div_euclid(1000), at.0.rem_euclid(1000));
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.0.lock();
         if last.time.is_empty() || last.at != second {
             let Ok(timestamp) = jiff::Timestamp::from_second(second) else {
                 return at.to_rfc3339();

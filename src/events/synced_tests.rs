@@ -12,7 +12,7 @@ fn check(place: impl FnOnce(&mut Open, File)) {
     let folder = tempfile::tempdir().unwrap();
     let journal = Journal::open(folder.path(), "n", Clock::system()).unwrap();
     let device = OpenOptions::new().write(true).open("/dev/null").unwrap();
-    place(journal.inner.open.lock().unwrap().as_mut().unwrap(), device);
+    place(journal.inner.open.lock().as_mut().unwrap(), device);
     let syncs = || journal.tally().counts().journal_failures;
     for _ in 0..1000 {
         journal.record(Event::NodeStarted { version: "1" });
@@ -37,7 +37,7 @@ fn events_are_synced_in_groups_without_being_asked_for() {
 fn a_stop_waits_for_a_sync_that_is_still_running() {
     let folder = tempfile::tempdir().unwrap();
     let journal = Journal::open(folder.path(), "n", Clock::system()).unwrap();
-    let running = journal.inner.syncing.lock().unwrap();
+    let running = journal.inner.syncing.lock();
     let (ended, stopped) = std::sync::mpsc::channel();
     let stopping = journal.clone();
     let thread = std::thread::spawn(move || {

@@ -1,144 +1,169 @@
-//! Counts of what happened, for `/metrics`. Made from the same events that the journal holds, and of what is too much
-//! for an event: bytes and fsyncs.
+//! Metrics derived from events, and from activity that is too frequent for events: bytes and fsyncs.
 
-use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use super::{Event, line};
+use super::metrics::{Counter, CounterVec, HistogramVec, Metrics};
+use super::{Event, EventOutcome};
 use crate::ids::Name;
 
-/// Upper bounds of the latency buckets, in seconds.
-pub const BUCKETS: [f64; 11] = [0.000_1, 0.001, 0.005, 0.01, 0.05, 0.1, 0.5, 1.0, 10.0, 60.0, 600.0];
+/// Operations whose duration is that of a file transfer.
+const TRANSFERS: [&str; 5] = [
+    "file-uploaded",
+    "file-downloaded",
+    "upload-aborted",
+    "upload-continued",
+    "download-aborted",
+];
 
-/// Counts since the node started.
-#[derive(Debug, Default)]
+/// Counters and histograms of a node's activity since it started.
+#[derive(Debug)]
 pub struct Tally {
-    logins: Mutex<BTreeMap<(&'static str, &'static str), u64>>,
-    operations: Mutex<BTreeMap<(&'static str, &'static str), u64>>,
-    seconds: Mutex<BTreeMap<&'static str, Histogram>>,
-    fsyncs: Mutex<BTreeMap<Name, Histogram>>,
-    connections_refused: AtomicU64,
-    bytes_in: AtomicU64,
-    bytes_out: AtomicU64,
-    changes: AtomicU64,
-    journal_failures: AtomicU64,
+    logins: CounterVec<2>,
+    operations: CounterVec<2>,
+    transfer_duration: HistogramVec<1>,
+    operation_duration: HistogramVec<1>,
+    fsync_duration: HistogramVec<1>,
+    connections_refused: Counter,
+    bytes_in: Counter,
+    bytes_out: Counter,
+    changes: Counter,
+    journal_failures: Counter,
 }
 
-/// A latency histogram.
-#[derive(Debug, Default, Clone, Copy)]
-pub struct Histogram {
-    /// How many were at most the bound of the same place in [`BUCKETS`] (not cumulative).
-    pub counts: [u64; BUCKETS.len()],
-    /// How many in all.
-    pub count: u64,
-    /// Their sum in seconds.
-    pub sum: f64,
-}
-
-impl Histogram {
-    fn observe(&mut self, seconds: f64) {
-        if let Some(place) = BUCKETS.iter().position(|bound| seconds <= *bound) {
-            self.counts[place] += 1;
-        }
-        self.count += 1;
-        self.sum += seconds;
+impl Default for Tally {
+    /// Counts without exporting.
+    fn default() -> Self {
+        Self::new(&Metrics::default())
     }
 }
 
-/// All counts at one moment.
-#[derive(Debug, Clone, Default)]
-pub struct Counts {
-    /// Logins by method and result (`accepted`, `refused`).
-    pub logins: BTreeMap<(&'static str, &'static str), u64>,
-    /// File operations by event name and outcome (`done`, `refused`).
-    pub operations: BTreeMap<(&'static str, &'static str), u64>,
-    /// Seconds that operations took, of transfers from open to close, by event name.
-    pub seconds: BTreeMap<&'static str, Histogram>,
-    /// Seconds that fsyncs of users' files and folders took, by storage.
-    pub fsyncs: BTreeMap<Name, Histogram>,
-    /// Connections refused before a login.
-    pub connections_refused: u64,
-    /// Bytes that came into files.
-    pub bytes_in: u64,
-    /// Bytes of files that went to clients.
-    pub bytes_out: u64,
-    /// Catalog changes made through this node.
-    pub changes: u64,
-    /// Events that could not be written or synced.
-    pub journal_failures: u64,
-}
-
 impl Tally {
+    pub(super) fn new(metrics: &Metrics) -> Self {
+        let bytes = metrics.counter_vec(
+            "argosy_transferred_bytes_total",
+            "Bytes of file content received from clients (in) and sent to clients (out).",
+            ["direction"],
+        );
+        Self {
+            logins: metrics.counter_vec(
+                "argosy_logins_total",
+                "Login attempts by authentication method and result.",
+                ["method", "result"],
+            ),
+            operations: metrics.counter_vec(
+                "argosy_operations_total",
+                "File and folder operations by outcome.",
+                ["operation", "outcome"],
+            ),
+            transfer_duration: metrics.histogram_vec(
+                "argosy_transfer_duration_seconds",
+                "Duration of file transfers, from open to close.",
+                ["operation"],
+            ),
+            operation_duration: metrics.histogram_vec(
+                "argosy_operation_duration_seconds",
+                "Duration of file and folder operations other than transfers.",
+                ["operation"],
+            ),
+            fsync_duration: metrics.histogram_vec(
+                "argosy_storage_fsync_duration_seconds",
+                "Duration of fsync calls on files and folders in a storage.",
+                ["storage"],
+            ),
+            connections_refused: metrics
+                .counter("argosy_connections_refused_total", "Connections rejected before login."),
+            bytes_in: bytes.with(["in"]),
+            bytes_out: bytes.with(["out"]),
+            changes: metrics.counter(
+                "argosy_catalog_changes_total",
+                "Configuration changes made through this node.",
+            ),
+            journal_failures: metrics.counter(
+                "argosy_journal_failures_total",
+                "Failed writes and syncs of the event journal.",
+            ),
+        }
+    }
+
     pub(super) fn count(&self, event: &Event) {
         match event {
-            Event::LoginAccepted { method, .. } => bump(&self.logins, (method, "accepted")),
-            Event::LoginRefused { method, .. } => bump(&self.logins, (method, "refused")),
-            Event::ConnectionRefused { .. } | Event::ConnectionBanned { .. } => {
-                self.connections_refused.fetch_add(1, Ordering::Relaxed);
-            }
+            Event::LoginAccepted { method, .. } => self.logins.with([method, "accepted"]).add(1),
+            Event::LoginFailed { method, .. } => self.logins.with([method, "refused"]).add(1),
+            Event::ConnectionRefused { .. } | Event::ConnectionBanned { .. } => self.connections_refused.add(1),
             Event::FileOperation(operation) => {
-                let name = line::verb_name(operation.verb);
-                bump(
-                    &self.operations,
-                    (name, if operation.refused.is_some() { "refused" } else { "done" }),
-                );
-                if operation.refused.is_none() {
-                    let mut seconds = self.seconds.lock().unwrap_or_else(PoisonError::into_inner);
-                    seconds.entry(name).or_default().observe(operation.micros as f64 / 1e6);
+                let name = operation.verb.into();
+                self.operations.with([name, operation.outcome.as_str()]).add(1);
+                if operation.outcome == EventOutcome::Success {
+                    let histogram = if TRANSFERS.contains(&name) {
+                        &self.transfer_duration
+                    } else {
+                        &self.operation_duration
+                    };
+                    histogram.observe([name], Duration::from_micros(operation.duration_us));
                 }
             }
-            Event::CatalogChanged { .. } | Event::OwnCredentialChanged { .. } => {
-                self.changes.fetch_add(1, Ordering::Relaxed);
-            }
+            Event::CatalogChanged { .. } | Event::CredentialChanged { .. } => self.changes.add(1),
             _ => {}
         }
     }
 
-    /// An fsync on a storage took so long, whether or not it succeeded.
+    /// Records the duration of an fsync on a storage, whether or not it succeeded.
     pub fn fsynced(&self, storage: &Name, took: Duration) {
-        let mut fsyncs = self.fsyncs.lock().unwrap_or_else(PoisonError::into_inner);
-        match fsyncs.get_mut(storage) {
-            Some(seen) => seen.observe(took.as_secs_f64()),
-            None => fsyncs.entry(storage.clone()).or_default().observe(took.as_secs_f64()),
-        }
+        self.fsync_duration.observe([storage.as_str()], took);
     }
 
-    /// So many bytes came into a file. Counted as they move: a sum over live and ended sessions has one that ends at this
-    /// moment twice, and falls after.
+    /// Counts bytes written to a file. Called during the transfer, so that long transfers show up before they finish.
     pub fn received(&self, bytes: u64) {
-        self.bytes_in.fetch_add(bytes, Ordering::Relaxed);
+        self.bytes_in.add(bytes);
     }
 
-    /// So many bytes of a file went to a client.
+    /// Counts bytes of a file sent to a client.
     pub fn sent(&self, bytes: u64) {
-        self.bytes_out.fetch_add(bytes, Ordering::Relaxed);
+        self.bytes_out.add(bytes);
     }
 
     pub(super) fn journal_failed(&self) {
-        self.journal_failures.fetch_add(1, Ordering::Relaxed);
+        self.journal_failures.add(1);
     }
 
-    /// A copy of all counts.
+    /// Returns the current values.
+    #[cfg(test)]
     pub fn counts(&self) -> Counts {
+        let pairs = |counters: &CounterVec<2>| counters.values().into_iter().map(|(key, n)| (key.into(), n)).collect();
         Counts {
-            logins: self.logins.lock().unwrap_or_else(PoisonError::into_inner).clone(),
-            operations: self.operations.lock().unwrap_or_else(PoisonError::into_inner).clone(),
-            seconds: self.seconds.lock().unwrap_or_else(PoisonError::into_inner).clone(),
-            fsyncs: self.fsyncs.lock().unwrap_or_else(PoisonError::into_inner).clone(),
-            connections_refused: self.connections_refused.load(Ordering::Relaxed),
-            bytes_in: self.bytes_in.load(Ordering::Relaxed),
-            bytes_out: self.bytes_out.load(Ordering::Relaxed),
-            changes: self.changes.load(Ordering::Relaxed),
-            journal_failures: self.journal_failures.load(Ordering::Relaxed),
+            logins: pairs(&self.logins),
+            operations: pairs(&self.operations),
+            transfers: self.transfer_duration.values(),
+            durations: self.operation_duration.values(),
+            fsyncs: self.fsync_duration.values(),
+            connections_refused: self.connections_refused.get(),
+            bytes_in: self.bytes_in.get(),
+            bytes_out: self.bytes_out.get(),
+            journal_failures: self.journal_failures.get(),
         }
     }
 }
 
-fn bump(map: &Mutex<BTreeMap<(&'static str, &'static str), u64>>, key: (&'static str, &'static str)) {
-    *map.lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .entry(key)
-        .or_default() += 1;
+/// A snapshot of a [`Tally`] for tests.
+#[cfg(test)]
+#[derive(Debug)]
+pub struct Counts {
+    /// Logins by method and result.
+    pub logins: std::collections::BTreeMap<(&'static str, &'static str), u64>,
+    /// File operations by event name and outcome.
+    pub operations: std::collections::BTreeMap<(&'static str, &'static str), u64>,
+    /// Count and total seconds of transfers, by event name.
+    pub transfers: std::collections::BTreeMap<[&'static str; 1], (u64, f64)>,
+    /// Count and total seconds of other operations, by event name.
+    pub durations: std::collections::BTreeMap<[&'static str; 1], (u64, f64)>,
+    /// Count and total seconds of fsyncs, by storage.
+    pub fsyncs: std::collections::BTreeMap<[&'static str; 1], (u64, f64)>,
+    /// Connections rejected before login.
+    pub connections_refused: u64,
+    /// Bytes written to files.
+    pub bytes_in: u64,
+    /// Bytes of files sent to clients.
+    pub bytes_out: u64,
+    /// Failed writes and syncs of the journal.
+    pub journal_failures: u64,
 }

@@ -58,7 +58,7 @@ impl Admission {
         };
         let terms = match self.serve.terms() {
             Ok(terms) => terms,
-            Err(reason) => return self.register.refused(from, &Refusal::Unready(reason)),
+            Err(reason) => return self.register.refused(from, &Refusal::Unready(reason.to_string())),
         };
         let entered = self.permits.enter(terms.unauthenticated.all).map_err(Refusal::Over);
         if contains(&terms.proxy_networks, from.ip()) {

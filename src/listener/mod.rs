@@ -42,6 +42,18 @@ pub use refusal::{Counts, Flood, Refusal};
 pub use stream::{ReadBeyond, Security, Stream, Unsecured, is_strangers_header};
 pub use tls::TlsSource;
 
+/// The reason why a service cannot accept connections.
+#[derive(Debug, Clone, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum ServeError {
+    #[error(transparent)]
+    Tls(#[from] tls::TlsConfigError),
+    #[error("{0}")]
+    Misconfigured(String),
+    #[error("the service was removed")]
+    Removed,
+}
+
 /// A connection that was let in to sign in.
 #[derive(Debug)]
 pub struct Accepted {
@@ -81,10 +93,10 @@ pub type Serving = Pin<Box<dyn Future<Output = ()> + Send>>;
 /// A protocol, seen from the accept loop.
 pub trait Serve: Send + Sync + 'static {
     /// The terms for the next connection, read at each accept; `Err` says why none is taken at all.
-    fn terms(&self) -> Result<Terms, String>;
+    fn terms(&self) -> Result<Terms, ServeError>;
 
     /// How connections are secured before the protocol begins, read for each one; `Err` says why they cannot be.
-    fn security(&self) -> Result<Security, String> {
+    fn security(&self) -> Result<Security, ServeError> {
         Ok(Security::Plain)
     }
 

@@ -4,7 +4,9 @@
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::limits::SITE_ADDRESSES;
 
@@ -18,37 +20,24 @@ pub struct PermitLimits {
 }
 
 /// Which limit a connection is over.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Over {
     /// Connections that have not signed in, in all.
+    #[error("{0} connections have not signed in: the limit")]
     All(u32),
     /// Connections of this address that have not signed in.
+    #[error("{1} connections from {0} have not signed in: the limit")]
     Address(IpAddr, u32),
     /// Connections of this address's /48 that have not signed in.
+    #[error("{1} connections from {0}/48 have not signed in: the limit")]
     Site(Ipv6Addr, u32),
     /// All connections of this address.
+    #[error("{1} connections from {0}: the limit")]
     Connections(IpAddr, u32),
     /// All connections there are.
+    #[error("{0} connections: the limit")]
     Everyone(u32),
 }
-
-impl std::fmt::Display for Over {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::All(count) => write!(f, "{count} connections have not signed in: the limit"),
-            Self::Address(address, count) => {
-                write!(f, "{count} connections from {address} have not signed in: the limit")
-            }
-            Self::Site(site, count) => {
-                write!(f, "{count} connections from {site}/48 have not signed in: the limit")
-            }
-            Self::Connections(address, count) => write!(f, "{count} connections from {address}: the limit"),
-            Self::Everyone(count) => write!(f, "{count} connections: the limit"),
-        }
-    }
-}
-
-impl std::error::Error for Over {}
 
 /// Counts the connections of one listener.
 #[derive(Debug, Default)]
@@ -168,7 +157,7 @@ impl Permits {
     }
 
     fn lock(&self) -> MutexGuard<'_, Counts> {
-        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
+        self.counts.lock()
     }
 }
 
@@ -364,8 +353,8 @@ mod tests {
                 .count_connection("2001:db8::1".parse().unwrap(), limits(0))
                 .unwrap(),
         );
-        assert!(permits.counts.lock().unwrap().by_address.is_empty());
-        assert!(permits.counts.lock().unwrap().by_site.is_empty());
+        assert!(permits.counts.lock().by_address.is_empty());
+        assert!(permits.counts.lock().by_site.is_empty());
         assert_eq!(permits.count(), 0);
     }
 }

@@ -2,16 +2,17 @@
 //!
 //! Deciding is left to `admission`.
 
-use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::limits::{REFUSALS_RECORDED_AHEAD_MAX, REFUSALS_RECORDED_PER_SECOND, REFUSED_MAX};
 use super::permit::Over;
 use super::proxy::ProxyError;
+use crate::events::metrics::{CounterVec, Metrics};
 use crate::events::{Event, Journal};
 use crate::ids::Name;
 
@@ -61,37 +62,41 @@ impl std::fmt::Display for Refusal {
     }
 }
 
-/// What the listeners of a node have counted since it started.
-#[derive(Debug, Default)]
+/// Connection counters shared by all listeners of a node.
+#[derive(Debug)]
 pub struct Counts {
-    accepted: Mutex<BTreeMap<Name, u64>>,
-    refused: Mutex<BTreeMap<(Name, &'static str), u64>>,
-    proxy_errors: Mutex<BTreeMap<&'static str, u64>>,
-}
-
-fn bump<K: Ord>(counts: &Mutex<BTreeMap<K, u64>>, key: K) {
-    let mut counts = counts.lock().unwrap_or_else(PoisonError::into_inner);
-    *counts.entry(key).or_default() += 1;
-}
-
-fn copy<K: Ord + Clone>(counts: &Mutex<BTreeMap<K, u64>>) -> BTreeMap<K, u64> {
-    counts.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    pub(super) accepted: CounterVec<1>,
+    pub(super) refused: CounterVec<2>,
+    pub(super) proxy_errors: CounterVec<1>,
 }
 
 impl Counts {
-    /// Connections handed to their protocol, by service.
-    pub fn accepted(&self) -> BTreeMap<Name, u64> {
-        copy(&self.accepted)
+    /// Registers the counters in `metrics`.
+    pub fn new(metrics: &Metrics) -> Self {
+        Self {
+            accepted: metrics.counter_vec(
+                "argosy_listener_accepted_total",
+                "Connections passed to a protocol handler.",
+                ["service"],
+            ),
+            refused: metrics.counter_vec(
+                "argosy_listener_refused_total",
+                "Connections rejected before they reached a protocol handler.",
+                ["reason", "service"],
+            ),
+            proxy_errors: metrics.counter_vec(
+                "argosy_listener_proxy_errors_total",
+                "PROXY protocol headers that were missing, invalid or sent from an untrusted address.",
+                ["kind"],
+            ),
+        }
     }
+}
 
-    /// Connections turned away, by service and [`Refusal::word`].
-    pub fn refused(&self) -> BTreeMap<(Name, &'static str), u64> {
-        copy(&self.refused)
-    }
-
-    /// PROXY headers not taken, by [`ProxyError::word`].
-    pub fn proxy_errors(&self) -> BTreeMap<&'static str, u64> {
-        copy(&self.proxy_errors)
+impl Default for Counts {
+    /// Counts without exporting.
+    fn default() -> Self {
+        Self::new(&Metrics::default())
     }
 }
 
@@ -138,14 +143,14 @@ impl Register {
     }
 
     pub(super) fn accepted(&self) {
-        bump(&self.counts.accepted, self.service.clone());
+        self.counts.accepted.with([self.service.as_str()]).add(1);
     }
 
     /// Counts a refusal, and records it unless there are too many of them in this second.
     pub(super) fn refused(&self, peer: SocketAddr, refusal: &Refusal) {
-        bump(&self.counts.refused, (self.service.clone(), refusal.word()));
+        self.counts.refused.with([refusal.word(), self.service.as_str()]).add(1);
         if let Refusal::Proxy(error) = refusal {
-            bump(&self.counts.proxy_errors, error.word());
+            self.counts.proxy_errors.with([error.word()]).add(1);
         }
         let service = self.service.clone();
         self.flood
@@ -196,7 +201,7 @@ impl Flood {
 
     /// Whether this refusal is to be recorded, and how many before it were not.
     fn turn(&self, now: Instant) -> Option<u64> {
-        let mut told = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut told = self.0.lock();
         let seconds = told.since.map_or(1, |since| now.duration_since(since).as_secs());
         if seconds > 0 {
             told.since = Some(now);
@@ -224,7 +229,7 @@ mod tests {
     fn a_flood_of_refusals_is_counted_in_full_and_recorded_in_part() {
         let service = Name::parse("sftp").unwrap();
         let (counts, journal) = (Arc::new(Counts::default()), Journal::default());
-        let register = Register::new(service.clone(), journal.clone(), counts.clone());
+        let register = Register::new(service, journal.clone(), counts.clone());
         let start = Instant::now();
         let turns: Vec<_> = (0..25).map(|_| register.flood.turn(start)).collect();
         assert_eq!(turns.iter().flatten().count(), REFUSALS_RECORDED_PER_SECOND as usize);
@@ -233,8 +238,8 @@ mod tests {
             let refusal = Refusal::Proxy(ProxyError::Stranger);
             register.refused("192.0.2.1:5".parse().unwrap(), &refusal);
         }
-        assert_eq!(counts.refused(), [((service, "proxy"), 300)].into());
-        assert_eq!(counts.proxy_errors(), [("stranger", 300)].into());
+        assert_eq!(counts.refused.values(), [(["proxy", "sftp"], 300)].into());
+        assert_eq!(counts.proxy_errors.values(), [(["stranger"], 300)].into());
         assert_eq!(journal.tally().counts().connections_refused, 300);
     }
 

@@ -1,5 +1,4 @@
-use std::sync::Mutex;
-
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -12,11 +11,11 @@ struct Echo {
 }
 
 impl Serve for Echo {
-    fn terms(&self) -> Result<Terms, String> {
-        Ok(self.terms.lock().unwrap().clone())
+    fn terms(&self) -> Result<Terms, ServeError> {
+        Ok(self.terms.lock().clone())
     }
 
-    fn security(&self) -> Result<Security, String> {
+    fn security(&self) -> Result<Security, ServeError> {
         Ok(self.security.clone())
     }
 
@@ -99,7 +98,7 @@ impl World {
             counts: counts.clone(),
             banned: {
                 let banned = banned.clone();
-                Arc::new(move |address| (*banned.lock().unwrap() == Some(address)).then(|| "banned".to_owned()))
+                Arc::new(move |address| (*banned.lock() == Some(address)).then(|| "banned".to_owned()))
             },
         };
         let serve = Arc::new(Echo {
@@ -119,7 +118,7 @@ impl World {
     }
 
     fn refused(&self, word: &'static str) -> u64 {
-        self.counts.refused().get(&(name(), word)).copied().unwrap_or_default()
+        self.counts.refused.with([word, "echo"]).get()
     }
 }
 
@@ -214,7 +213,10 @@ async fn connections_over_a_limit_are_closed_and_counted_by_reason() {
         let mut third = world.connect().await;
         assert_eq!(line(&mut third).await, None);
         assert_eq!(world.refused(reason), if second_in { 1 } else { 2 });
-        assert_eq!(world.counts.accepted()[&name()], if second_in { 2 } else { 1 });
+        assert_eq!(
+            world.counts.accepted.with(["echo"]).get(),
+            if second_in { 2 } else { 1 }
+        );
         drop((first, second));
     }
 }
@@ -222,9 +224,9 @@ async fn connections_over_a_limit_are_closed_and_counted_by_reason() {
 #[tokio::test]
 async fn a_banned_or_foreign_address_is_closed_at_once() {
     let world = World::new(terms());
-    *world.banned.lock().unwrap() = Some("127.0.0.1".parse().unwrap());
+    *world.banned.lock() = Some("127.0.0.1".parse().unwrap());
     assert_eq!(line(&mut world.connect().await).await, None);
-    *world.banned.lock().unwrap() = None;
+    *world.banned.lock() = None;
     assert!(line(&mut world.connect().await).await.is_some());
     let foreign = World::new(Terms {
         sources: nets("10.0.0.0/8"),
@@ -258,7 +260,7 @@ async fn the_address_of_the_header_counts_for_everything() {
     assert!(line_2.is_some());
     let (_third, line_3) = greeted(&from("192.0.2.1")).await;
     assert_eq!((line_3, world.refused("unauthenticated-per-address")), (None, 1));
-    *world.banned.lock().unwrap() = Some("192.0.2.2".parse().unwrap());
+    *world.banned.lock() = Some("192.0.2.2".parse().unwrap());
     for (source, word) in [("192.0.2.2", "banned"), ("10.0.0.1", "source")] {
         assert_eq!(greeted(&from(source)).await.1, None, "{source}");
         assert_eq!(world.refused(word), 1, "{source}");
@@ -290,13 +292,13 @@ async fn a_header_from_a_stranger_and_a_missing_one_from_a_balancer_end_the_conn
         let _ = stream.read_to_end(&mut rest).await;
         assert!(rest.len() < 12, "{}", rest.escape_ascii());
     }
-    assert_eq!(world.counts.proxy_errors(), [("stranger", 2)].into());
+    assert_eq!(world.counts.proxy_errors.values(), [(["stranger"], 2)].into());
     let world = World::new(behind_balancer());
     let mut stream = world.connect().await;
     stream.write_all(b"SSH-2.0-x\r\n").await.unwrap();
     assert_eq!(line(&mut stream).await, None);
     drop(world.connect().await);
-    assert_eq!(world.counts.proxy_errors(), [("missing", 1)].into());
+    assert_eq!(world.counts.proxy_errors.values(), [(["missing"], 1)].into());
     let mut again = world.connect().await;
     let twice = b"PROXY TCP4 192.0.2.1 192.0.2.2 1 2\r\nPROXY TCP4 192.0.2.1 192.0.2.2 1 2\r\n";
     again.write_all(twice).await.unwrap();
@@ -394,7 +396,7 @@ async fn who_got_no_tls_and_stays_keeps_nobody_out() {
         let _ = client.read_to_end(&mut Vec::new()).await;
         staying.push(client);
     }
-    assert_eq!(world.counts.refused(), [((name(), "tls"), 3)].into());
+    assert_eq!(world.counts.refused.values(), [(["tls", "echo"], 3)].into());
     drop(staying);
 }
 
@@ -408,5 +410,5 @@ async fn a_header_from_a_stranger_where_tls_begins_is_counted_once() {
         .await
         .unwrap();
     let _ = stream.read_to_end(&mut Vec::new()).await;
-    assert_eq!(world.counts.refused(), [((name(), "proxy"), 1)].into());
+    assert_eq!(world.counts.refused.values(), [(["proxy", "echo"], 1)].into());
 }

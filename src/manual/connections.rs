@@ -102,6 +102,6 @@
 //! or banned, not even by an administrator's ban of a wider network: name only what you trust, and never the balancer's
 //! own network.
 //!
-//! Events: `ban-began` and `ban-ended` on each node that keeps it, `connection-banned` for what it turned away, and
-//! `login-refused` with the ban's name for a login on a connection that was open already, or a request to the admin
+//! Events: `ban-started` and `ban-ended` on each node that keeps it, `connection-banned` for what it turned away, and
+//! `login-failed` with the ban's name for a login on a connection that was open already, or a request to the admin
 //! API.

@@ -43,7 +43,7 @@
 //! Keep the machines' clocks right, by NTP for instance. Nodes compare them every few seconds. A node whose clock is more
 //! than a minute off the majority's goes by the majority's time, even if that is the wrong one. So one wrong clock ends
 //! no lock, ban, web session or token too early. `argosy status` and the log say which clock to set, and
-//! `argosy_clock_ahead_seconds` by how much. The node's journal and log keep the machine's own time. Join tokens go by
+//! `argosy_clock_offset_seconds` by how much. The node's journal and log keep the machine's own time. Join tokens go by
 //! the clocks of the node that issues them and of the leader.
 //!
 //! Where no majority has the same time, as with two nodes that differ, each node goes on by the time that was agreed

@@ -42,4 +42,4 @@
 //! admin API: names, scopes and expiry times, never a secret. `locked_credentials` of an account
 //! (`--locked-credential`) names what it may not change by itself: `password`, `keys`, `tokens`. A password that must
 //! be changed can be, all the same. Each change stands in the history as made by `account NAME`, and in the journal as
-//! `own-credential-changed`.
+//! `credential-changed`.

@@ -11,7 +11,7 @@
 //! Have the Ed25519 key signed first: while only another has a certificate, OpenSSH clients that know only the Ed25519
 //! key ask for that certificate and are shut out, and the log warns of it. One that is not valid yet is refused.
 //! A certificate that has ended is shown no more; the key itself still is. The end is told ahead like that of a TLS
-//! certificate: by `certificate-expiring`, and by `argosy_certificate_not_after_seconds` with the label `host_key`.
+//! certificate: by `certificate-expiring`, and by `argosy_certificate_expiry_timestamp_seconds` with the label `host_key`.
 //!
 //! **Rotation.** To move clients from one algorithm to another, show both for a while. A client cannot ask for one of two
 //! keys of the *same* algorithm, so there the overlap is the clients': for a while they know both.

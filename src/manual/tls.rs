@@ -66,7 +66,7 @@
 //! **Before the end.** Each node tells in its journal (`certificate-expiring`) when 30, 7 and 1 days are left of a
 //! certificate, of the chain above it, of an authority's certificate, and at the end (`days` is 0). A node that starts
 //! tells again what holds then. Revocation lists are told likewise, but no earlier than in the second half of their own
-//! time. For a monitoring `argosy_certificate_not_after_seconds` has the first end of each, and
+//! time. For a monitoring `argosy_certificate_expiry_timestamp_seconds` has the first end of each, and
 //! `argosy_revocation_list_next_update_seconds` when an authority's next list is due; `argosy certificate list` has the
 //! days left. At the end nothing is switched off: clients refuse an expired certificate themselves, and those that don't
 //! look go on.

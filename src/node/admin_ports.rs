@@ -9,11 +9,14 @@ use argosy_cluster::Cluster;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+use super::StartError;
+use super::supervisor::{Supervisor, WorkerKind};
 use crate::admin::serve::{self, AdminService};
 use crate::admin::{AdminApi, caller, limits};
 use crate::catalog::Catalog;
 use crate::config::NodeConfig;
 use crate::ids::Name;
+use crate::listener::tls::TlsConfigError;
 use crate::listener::{Listener, Surroundings, TlsSource};
 
 /// Binds both; serves until `stop` turns true.
@@ -22,9 +25,10 @@ pub fn open(
     cluster: &Cluster<Catalog>,
     config: &NodeConfig,
     surroundings: Surroundings,
+    supervisor: &Supervisor,
     stop: &watch::Receiver<bool>,
-) -> Result<Vec<JoinHandle<()>>, String> {
-    let socket = serve::bind_socket(&config.admin_socket()).map_err(|error| error.to_string())?;
+) -> Result<Vec<JoinHandle<()>>, StartError> {
+    let socket = serve::bind_socket(&config.admin_socket()).map_err(StartError::AdminSocket)?;
     let surroundings = Surroundings {
         // The admin API asks by itself, where a token is needed: a banned balancer still learns how the node is.
         banned: Arc::new(|_| None),
@@ -32,14 +36,17 @@ pub fn open(
     };
     let tls = certificate(cluster.clone(), names(config));
     let service = AdminService::new(admin.router(), tls, config.admin_proxy_networks.clone());
-    let name = Name::parse(caller::SERVICE_NAME).map_err(|error| error.to_string())?;
-    let listener = Listener::open(config.admin_address, name, service, surroundings).map_err(|error| {
-        format!(
-            "the admin port {} cannot be opened: {error}; see `admin_address` in argosy.toml",
-            config.admin_address
-        )
-    })?;
-    let local = tokio::spawn(serve::serve_socket(socket, admin.router(), stop.clone()));
+    let name = Name::parse(caller::SERVICE_NAME)?;
+    let listener =
+        Listener::open(config.admin_address, name, service, surroundings).map_err(|error| StartError::AdminPort {
+            address: config.admin_address,
+            error,
+        })?;
+    // The socket stays bound across restarts of the worker.
+    let (socket, router) = (Arc::new(socket), admin.router());
+    let local = supervisor.spawn("admin-socket", WorkerKind::Housekeeping, stop.clone(), move |stop| {
+        serve::serve_socket(socket.clone(), router.clone(), stop)
+    });
     let remote = tokio::spawn(close(listener, stop.clone()));
     Ok(vec![local, remote])
 }
@@ -59,7 +66,9 @@ fn certificate(cluster: Cluster<Catalog>, names: Vec<String>) -> TlsSource {
         if let Some(tls) = made.get() {
             return Ok(Arc::clone(tls));
         }
-        let tls = cluster.server_tls(names.clone()).map_err(|error| error.to_string())?;
+        let tls = cluster
+            .server_tls(names.clone())
+            .map_err(|error| TlsConfigError::Issue(Arc::new(error)))?;
         Ok(made.get_or_init(|| tls).clone())
     })
 }

@@ -8,6 +8,7 @@ use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use argosy_cluster::PeerServiceError;
 use argosy_cluster::{Cluster, NodeId, PeerService, RefusedJoin, RequestId};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -21,9 +22,33 @@ use crate::catalog::{
     Actor, Ban, BanTarget, Catalog, Command, Expected, Kind, ObjectKey, Outcome, Rejection, Spec, Transaction, View,
 };
 use crate::clock::{Clock, UnixMillis};
+use crate::events::metrics::Samples;
 use crate::events::{Event, Journal};
 use crate::ids::Name;
 use crate::listener::Flood;
+use crate::session::places::LeaderError;
+
+/// A failure of a catalog change that the node proposes itself.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum NodeChangeError {
+    #[error(transparent)]
+    RequestId(#[from] crate::auth::password::RandomError),
+    #[error(transparent)]
+    Propose(#[from] argosy_cluster::ProposeError),
+    #[error("{0}")]
+    Rejected(Rejection),
+}
+
+/// The reason why this node cannot act as the leader.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum NotLeadingError {
+    #[error("the node is starting")]
+    Starting,
+    #[error("this node does not lead")]
+    NotLeader,
+}
 
 /// The route by which a node tells the leader of a failed login.
 const LOGIN_FAILED: &str = "login-failed";
@@ -52,22 +77,22 @@ impl Desk {
         let _ = self.cluster.set(cluster);
     }
 
-    fn cluster(&self) -> Result<&Cluster<Catalog>, String> {
-        self.cluster.get().ok_or_else(|| "the node is starting".to_owned())
+    fn cluster(&self) -> Result<&Cluster<Catalog>, NotLeadingError> {
+        self.cluster.get().ok_or(NotLeadingError::Starting)
     }
 
     /// The cluster, if this node leads it: who does not leaves counting to the leader.
-    pub fn leading(&self) -> Result<&Cluster<Catalog>, String> {
+    pub fn leading(&self) -> Result<&Cluster<Catalog>, NotLeadingError> {
         let cluster = self.cluster()?;
         let status = cluster.status();
         if status.role != "leader" || !status.quorum {
-            return Err("this node does not lead".to_owned());
+            return Err(NotLeadingError::NotLeader);
         }
         Ok(cluster)
     }
 
     /// The leader's answer to a report of the node `from`.
-    async fn count(&self, from: NodeId, report: &FailureReport) -> Result<Totals, String> {
+    async fn count(&self, from: NodeId, report: &FailureReport) -> Result<Totals, PeerServiceError> {
         let cluster = self.leading()?;
         let view = cluster.view();
         let mut totals = self.ledger.enter(from.0, report, &view.settings(), Instant::now());
@@ -85,17 +110,22 @@ impl Desk {
         Ok(totals)
     }
 
-    async fn ask(self: Arc<Self>, report: FailureReport) -> Result<Totals, String> {
-        let cluster = self.cluster()?;
-        let leader = cluster.status().leader.ok_or("no leader is known")?;
+    async fn ask(self: Arc<Self>, report: FailureReport) -> Result<Totals, LeaderError> {
+        let cluster = self.cluster().map_err(LeaderError::request)?;
+        let leader = cluster.status().leader.ok_or(LeaderError::NoLeader)?;
         let answer = cluster
-            .call(leader, LOGIN_FAILED, peers::encode(&report)?, limits::TALLY_DEADLINE)
+            .call(
+                leader,
+                LOGIN_FAILED,
+                peers::encode(&report).map_err(LeaderError::request)?,
+                limits::TALLY_DEADLINE,
+            )
             .await
-            .map_err(|error| format!("the leader did not count: {error:?}"))?;
-        let totals: Totals = peers::decode(LOGIN_FAILED, &answer)?;
+            .map_err(LeaderError::request)?;
+        let totals: Totals = peers::decode(LOGIN_FAILED, &answer).map_err(LeaderError::request)?;
         if let Some(revision) = totals.revision {
             let applied = cluster.applied(revision, limits::TALLY_DEADLINE).await;
-            applied.map_err(|error| error.to_string())?;
+            applied.map_err(LeaderError::request)?;
         }
         Ok(totals)
     }
@@ -131,9 +161,9 @@ impl PeerService for NodePeers {
         from: NodeId,
         route: &'a str,
         request: Bytes,
-    ) -> Pin<Box<dyn Future<Output = Result<Bytes, String>> + Send + 'a>> {
+    ) -> Pin<Box<dyn Future<Output = Result<Bytes, PeerServiceError>> + Send + 'a>> {
         if route == clocks::CLOCK {
-            return Box::pin(async move { peers::encode(&self.machine.now()) });
+            return Box::pin(async move { Ok(peers::encode(&self.machine.now())?) });
         }
         if route == places::GIVE || route == places::TELL {
             let registry = self.admin.registry();
@@ -144,7 +174,7 @@ impl PeerService for NodePeers {
         }
         Box::pin(async move {
             let report: FailureReport = peers::decode(LOGIN_FAILED, &request)?;
-            peers::encode(&self.desk.count(from, &report).await?)
+            Ok(peers::encode(&self.desk.count(from, &report).await?)?)
         })
     }
 
@@ -181,13 +211,18 @@ impl Leader for DeskLeader {
         }
     }
 
-    fn report(&self, report: FailureReport) -> BoxFuture<'static, Result<Totals, String>> {
+    fn report(&self, report: FailureReport) -> BoxFuture<'static, Result<Totals, LeaderError>> {
         Box::pin(self.0.clone().ask(report))
     }
 }
 
 /// Makes bans; gives the revision that has them.
-async fn make(cluster: &Cluster<Catalog>, clock: &Clock, node: &str, due: &[(Name, Ban)]) -> Result<u64, String> {
+async fn make(
+    cluster: &Cluster<Catalog>,
+    clock: &Clock,
+    node: &str,
+    due: &[(Name, Ban)],
+) -> Result<u64, NodeChangeError> {
     let view = cluster.view();
     let now = clock.now();
     let mut transaction = Transaction::default();
@@ -207,7 +242,7 @@ async fn make(cluster: &Cluster<Catalog>, clock: &Clock, node: &str, due: &[(Nam
         (revision, Outcome::Rejected(Rejection::Stale { .. })) => Ok(revision),
         (_, Outcome::Rejected(refusal)) => {
             tracing::error!(%refusal, "a ban could not be made");
-            Err(refusal.to_string())
+            Err(NodeChangeError::Rejected(refusal))
         }
     }
 }
@@ -225,7 +260,7 @@ pub(super) async fn propose(
     at: crate::clock::UnixMillis,
     transaction: Transaction,
     deadline: Duration,
-) -> Result<(u64, Outcome), String> {
+) -> Result<(u64, Outcome), NodeChangeError> {
     let command = Command {
         actor: Actor::Root { node: node.to_owned() },
         from: None,
@@ -233,10 +268,7 @@ pub(super) async fn propose(
         transaction,
     };
     let request = RequestId(crate::admin::border::random::<16>()?);
-    let committed = cluster
-        .propose(request, command.encode(), deadline)
-        .await
-        .map_err(|error| error.to_string())?;
+    let committed = cluster.propose(request, command.encode(), deadline).await?;
     Ok((committed.revision, committed.outcome))
 }
 
@@ -269,12 +301,13 @@ pub async fn remove_ended(cluster: Cluster<Catalog>, clock: Clock, node: String,
         // A ban that was changed meanwhile makes this one void; the next look sees it as it is.
         match propose(&cluster, &node, clock.now(), transaction, limits::RESEAL_CHANGE_MAX).await {
             Ok((_, outcome)) => tracing::debug!(?outcome, "bans that have ended were removed"),
-            Err(reason) => tracing::warn!(reason, "bans that have ended are not removed yet"),
+            Err(reason) => tracing::warn!(%reason, "bans that have ended are not removed yet"),
         }
     }
 }
-/// How many bans of `view` have not ended at `now`, by what they keep out.
-pub fn in_force(view: &View, now: UnixMillis) -> [(&'static str, u64); 2] {
+
+/// Reports the number of bans in `view` that are active at `now`.
+pub fn report_metrics(samples: &mut Samples, view: &View, now: UnixMillis) {
     let mut counts = [("network", 0), ("account", 0)];
     for ban in view
         .bans
@@ -283,7 +316,9 @@ pub fn in_force(view: &View, now: UnixMillis) -> [(&'static str, u64); 2] {
     {
         counts[usize::from(matches!(ban.spec.target, BanTarget::Account(_)))].1 += 1;
     }
-    counts
+    for (target, count) in counts {
+        samples.gauge("argosy_bans", "Active bans by target.", &[("target", target)], count);
+    }
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ use super::limits;
 use crate::admin::peers;
 use crate::catalog::Catalog;
 use crate::clock::{Clock, UnixMillis};
+use crate::events::metrics::Samples;
 
 /// The route by which a node tells what its machine's clock shows.
 pub const CLOCK: &str = "clock";
@@ -95,6 +96,16 @@ impl Clocks {
     /// How many milliseconds the machine's clock is ahead of the time that the node goes by.
     pub fn off(&self) -> i64 {
         self.machine.now().0.saturating_sub(self.of_cluster.now().0)
+    }
+
+    /// Reports the offset of the system clock from the cluster's time.
+    pub fn report_metrics(&self, samples: &mut Samples) {
+        samples.gauge(
+            "argosy_clock_offset_seconds",
+            "Offset of the system clock from cluster time, positive if ahead. Offsets up to a minute are ignored.",
+            &[],
+            self.off() as f64 / 1000.0,
+        );
     }
 
     /// Whether files that this machine dates may look older than they are.

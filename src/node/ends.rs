@@ -1,14 +1,35 @@
 //! When what TLS and SSH stand on ends: certificates, authorities, revocation lists; of each object what ends first.
 //!
-//! Showing it is left to `metrics`; telling of it ahead in the journal, to `reconcile`.
+//! Exported as metrics here; `reconcile` records the advance warnings in the journal.
 
 use crate::auth;
 use crate::catalog::View;
 use crate::clock::UnixMillis;
+use crate::events::metrics::Samples;
 use crate::ids::Name;
 
 /// Whose end it is, as a label with the name, and the seconds since 1970 at which it comes.
 pub type End = (&'static str, Name, i64);
+
+/// Reports the expiry times of the certificates and revocation lists in `view`.
+pub fn report_metrics(samples: &mut Samples, view: &View) {
+    for (kind, name, at) in certificates(view) {
+        samples.gauge(
+            "argosy_certificate_expiry_timestamp_seconds",
+            "Earliest expiry of a certificate chain, host certificate or authority, as Unix time.",
+            &[(kind, name.as_str())],
+            at as f64,
+        );
+    }
+    for (kind, name, at) in crls(view) {
+        samples.gauge(
+            "argosy_revocation_list_next_update_seconds",
+            "Earliest next update of the revocation lists of an authority, as Unix time.",
+            &[(kind, name.as_str())],
+            at as f64,
+        );
+    }
+}
 
 /// Of certificates that can be shown, with their chains, those of host keys among them, and of those that are trusted.
 pub fn certificates(view: &View) -> Vec<End> {
@@ -98,6 +119,17 @@ mod tests {
             };
             assert_eq!(certificates(&view), told(certificate), "{what}");
             assert_eq!(crls(&view), told(list), "{what}");
+            let metrics = crate::events::metrics::Metrics::default();
+            metrics.on_scrape("expiry", move |samples| report_metrics(samples, &view));
+            let text = metrics.render();
+            for (metric, at) in [
+                ("argosy_certificate_expiry_timestamp_seconds", certificate),
+                ("argosy_revocation_list_next_update_seconds", list),
+            ] {
+                let series = format!("{metric}{{authority=\"partners\"}} ");
+                let found = text.lines().find_map(|line| line.strip_prefix(&series)?.parse().ok());
+                assert_eq!(found, at, "{what}: {text}");
+            }
         }
     }
 }

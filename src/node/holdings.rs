@@ -4,10 +4,11 @@
 //! Whether a lock is in the way is judged in apply; what it forbids, by the protocol.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 
 use argosy_cluster::{Cluster, ProposeError, RequestId};
 use futures_util::future::BoxFuture;
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use super::{bans, limits};
@@ -42,7 +43,7 @@ impl UnderWay {
     /// [`limits::HOLDINGS_UNDER_WAY_MAX`].
     async fn turn(&self, account: &Name) -> Result<OwnedSemaphorePermit, NotLocked> {
         let turns = {
-            let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut all = self.0.lock();
             // Whoever waits for one or has one holds it too.
             all.retain(|_, turns| Arc::strong_count(turns) > 1);
             let new = || Arc::new(Semaphore::new(limits::HOLDINGS_UNDER_WAY_MAX));
@@ -71,12 +72,12 @@ struct Ended {
 
 impl Untold {
     fn has(&self, session: u128) -> bool {
-        let all = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let all = self.0.read();
         all.contains_key(&session)
     }
 
     fn keep(&self, session: u128, ended: SignedOut) {
-        let mut all = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.write();
         let own = all.values().filter(|other| other.ended.account == ended.account);
         if own.count() < limits::UNTOLD_PER_ACCOUNT_MAX && all.len() < limits::UNTOLD_MAX {
             let untold = Ended { ended, refused: false };
@@ -86,7 +87,7 @@ impl Untold {
 
     /// The cluster has answered.
     fn answered(&self, session: u128, taken: bool) {
-        let mut all = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.write();
         if taken {
             all.remove(&session);
         } else if let Some(ended) = all.get_mut(&session) {
@@ -96,7 +97,7 @@ impl Untold {
 
     /// Those that the cluster is to be told of; what expired by `now` is forgotten.
     fn to_tell(&self, now: UnixMillis) -> Vec<(u128, SignedOut)> {
-        let mut all = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.write();
         all.retain(|_, one| one.ended.until > now);
         let untold = all.iter().filter(|(_, one)| !one.refused);
         untold.map(|(session, one)| (*session, one.ended.clone())).collect()
@@ -118,7 +119,7 @@ impl Holdings {
                 ..Transaction::default()
             },
         };
-        let random = crate::admin::border::random::<16>().map_err(NotLocked::Unavailable)?;
+        let random = crate::admin::border::random::<16>().map_err(|error| NotLocked::Unavailable(error.to_string()))?;
         let proposed = self
             .cluster
             .propose(RequestId(random), command.encode(), limits::HOLDING_MAX);
@@ -188,14 +189,13 @@ impl EndedWebSessions for Holdings {
         self.untold.has(session) || (self.views)().held.is_signed_out(session)
     }
 
-    fn end(&self, session: u128, account: Name, until: UnixMillis) -> BoxFuture<'_, Result<(), String>> {
+    fn end(&self, session: u128, account: Name, until: UnixMillis) -> BoxFuture<'_, Result<(), NotLocked>> {
         let ended = SignedOut { account, until };
         Box::pin(async move {
             let may = (self.views)().held.may_sign_out(&ended.account);
-            may.map_err(|refusal| refusal.to_string())?;
+            may.map_err(|refusal| NotLocked::Refused(refusal.to_string()))?;
             self.untold.keep(session, ended.clone());
-            let done = self.sign_out(session, ended).await;
-            done.map_err(|error| error.to_string())
+            self.sign_out(session, ended).await
         })
     }
 }
@@ -233,7 +233,7 @@ pub async fn forget_ended(cluster: Cluster<Catalog>, clock: Clock, node: String,
         };
         match bans::propose(&cluster, &node, now, transaction, limits::HOLDING_MAX).await {
             Ok((_, outcome)) => tracing::debug!(?outcome, "locks and web sessions that have ended were forgotten"),
-            Err(reason) => tracing::warn!(reason, "locks and web sessions that have ended are not forgotten yet"),
+            Err(reason) => tracing::warn!(%reason, "locks and web sessions that have ended are not forgotten yet"),
         }
     }
 }
@@ -262,11 +262,7 @@ mod tests {
         assert_eq!(kept(), limits::UNTOLD_PER_ACCOUNT_MAX);
         for session in limits::UNTOLD_PER_ACCOUNT_MAX..limits::UNTOLD_MAX - 1 {
             let (ended, refused) = (ended(1), false);
-            untold
-                .0
-                .write()
-                .unwrap()
-                .insert(session as u128, Ended { ended, refused });
+            untold.0.write().insert(session as u128, Ended { ended, refused });
         }
         for session in [limits::UNTOLD_MAX, limits::UNTOLD_MAX + 1] {
             untold.keep(session as u128, ended(session));
@@ -288,7 +284,7 @@ mod tests {
         assert!(under_way.turn(&alice).now_or_never().is_some());
         drop(turns);
         drop(under_way.turn(&bob).await);
-        assert_eq!(under_way.0.lock().unwrap().len(), 1, "who changes nothing is forgotten");
+        assert_eq!(under_way.0.lock().len(), 1, "who changes nothing is forgotten");
     }
 
     #[test]

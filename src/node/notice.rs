@@ -2,9 +2,11 @@
 //!
 //! Without it a balancer would learn of the stop from the clients that it sent to a closed port.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use super::limits;
 use crate::admin::{NodeHealth, Readiness};
@@ -30,7 +32,7 @@ impl Notice {
         let (notice, ready) = (self.clone(), health.ready);
         NodeHealth {
             ready: Arc::new(move || notice.answer(ready(), Instant::now())),
-            metrics: health.metrics,
+            ..health
         }
     }
 
@@ -38,7 +40,7 @@ impl Notice {
         if self.given.load(Ordering::Relaxed) {
             readiness.reasons.push("it was told to stop, and will soon".to_owned());
         } else if readiness.reasons.is_empty() {
-            let mut looks = self.looks.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut looks = self.looks.lock();
             looks.rotate_right(1);
             looks[0] = Some(now);
         }
@@ -48,7 +50,7 @@ impl Notice {
     /// From now on the node is not ready; answers how long it serves on.
     pub fn give(&self, now: Instant) -> Duration {
         self.given.store(true, Ordering::Relaxed);
-        let looks = *self.looks.lock().unwrap_or_else(PoisonError::into_inner);
+        let looks = *self.looks.lock();
         // One who waits for a start, or a person, asks a few times; a balancer again and again.
         let recent = |look: &Option<Instant>| {
             look.is_some_and(|look| now.saturating_duration_since(look) <= limits::BALANCER_LOOKS_WITHIN)

@@ -10,6 +10,7 @@ use crate::ids::Name;
 use crate::listener::{Listener, Remaining, Serve, Surroundings};
 use crate::protocols::sftp::flow::NodeFlow;
 use crate::protocols::{Node, ftp, http, ssh};
+use crate::reconcile::ports::OpenPortError;
 use crate::reconcile::ports::{Material, OpenPort, Opener};
 
 /// Opens ports with what every connection needs.
@@ -17,21 +18,23 @@ pub struct PortOpener {
     node: Node,
     flow: Arc<NodeFlow>,
     ftp: ftp::Shared,
+    sweeper: Arc<http::Sweeper>,
     surroundings: Surroundings,
 }
 
 impl PortOpener {
     /// With what every connection and every listener needs.
-    pub fn new(node: Node, surroundings: Surroundings) -> Self {
+    pub fn new(node: Node, surroundings: Surroundings, sweeper: Arc<http::Sweeper>) -> Self {
         Self {
             node,
             flow: Arc::default(),
             ftp: ftp::Shared::default(),
+            sweeper,
             surroundings,
         }
     }
 
-    fn serve(&self, service: &Name, kind: ServiceKind, material: Material) -> Result<Arc<dyn Serve>, String> {
+    fn serve(&self, service: &Name, kind: ServiceKind, material: Material) -> Result<Arc<dyn Serve>, OpenPortError> {
         Ok(match kind {
             ServiceKind::Sftp => {
                 let keys = Arc::new(move || material.host_keys.load_full());
@@ -41,7 +44,7 @@ impl PortOpener {
                 ftp::FtpService::new(service.clone(), self.node.clone(), self.ftp.clone(), Some(material.tls))
             }
             ServiceKind::Http | ServiceKind::Https => {
-                http::HttpService::new(service.clone(), self.node.clone(), material.tls)?
+                http::HttpService::new(service.clone(), self.node.clone(), material.tls, &self.sweeper)?
             }
         })
     }
@@ -54,11 +57,11 @@ impl Opener for PortOpener {
         kind: ServiceKind,
         address: SocketAddr,
         material: Material,
-    ) -> BoxFuture<'_, Result<Box<dyn OpenPort>, String>> {
+    ) -> BoxFuture<'_, Result<Box<dyn OpenPort>, OpenPortError>> {
         Box::pin(async move {
             let serve = self.serve(&service, kind, material)?;
             let listener = Listener::open(address, service, serve, self.surroundings.clone())
-                .map_err(|error| format!("{address} cannot be opened: {error}"))?;
+                .map_err(|error| OpenPortError::Bind { address, error })?;
             Ok(Box::new(Port(listener)) as Box<dyn OpenPort>)
         })
     }

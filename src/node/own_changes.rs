@@ -40,7 +40,8 @@ impl OwnChanges {
                 ..Transaction::default()
             },
         };
-        let request = RequestId(crate::admin::border::random::<16>().map_err(NotWritten::Refused)?);
+        let request =
+            RequestId(crate::admin::border::random::<16>().map_err(|error| NotWritten::Refused(error.to_string()))?);
         let unknown = |error: argosy_cluster::ProposeError| NotWritten::Unknown(error.to_string());
         let proposed = self
             .cluster
@@ -61,7 +62,7 @@ impl OwnChanges {
         let (account, peer, protocol) = (change.account.clone(), change.peer, change.protocol);
         let (what, subject) = (change.what, change.subject.clone());
         match self.write(change).await {
-            Ok(revision) => self.journal.record(Event::OwnCredentialChanged {
+            Ok(revision) => self.journal.record(Event::CredentialChanged {
                 account,
                 peer,
                 protocol,
@@ -74,13 +75,13 @@ impl OwnChanges {
                 let (actor, from) = (format!("account {account}"), peer.to_string());
                 let reason = failed.to_string();
                 self.journal.record(match failed {
-                    NotWritten::Unknown(_) => Event::ChangeUnknown {
+                    NotWritten::Unknown(_) => Event::ChangeOutcomeUnknown {
                         actor,
                         from,
                         protocol,
                         reason,
                     },
-                    NotWritten::Stale | NotWritten::Refused(_) => Event::ChangeRefused {
+                    NotWritten::Stale | NotWritten::Refused(_) => Event::ChangeRejected {
                         actor,
                         from,
                         protocol,

@@ -43,7 +43,7 @@ impl SessionsEverywhere {
                 let answer = answer.map_err(|error| match error {
                     PeerError::Unreachable(reason) | PeerError::Refused(reason) => reason,
                 });
-                match answer.and_then(|bytes| peers::decode(route, &bytes)) {
+                match answer.and_then(|bytes| peers::decode(route, &bytes).map_err(|error| error.to_string())) {
                     Ok(answer) => (member.name, Some(answer)),
                     Err(reason) => {
                         tracing::debug!(node = %member.name, reason, "a node does not tell the sessions of an account");

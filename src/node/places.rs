@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use argosy_cluster::PeerServiceError;
 use argosy_cluster::{Cluster, NodeId};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
@@ -15,6 +16,7 @@ use super::bans::Desk;
 use crate::admin::peers;
 use crate::catalog::Catalog;
 use crate::session::Registry;
+use crate::session::places::LeaderError;
 use crate::session::places::{ASKED_MAX, Leader, News, TOLD_EVERY, Wish};
 
 /// The route by which a node asks the leader for a place.
@@ -30,33 +32,44 @@ impl Leader for PlacesLeader {
         self.0.id().0
     }
 
-    fn give(&self, wish: Wish) -> BoxFuture<'static, Result<bool, String>> {
+    fn give(&self, wish: Wish) -> BoxFuture<'static, Result<bool, LeaderError>> {
         Box::pin(ask(self.0.clone(), wish))
     }
 }
 
-async fn ask(cluster: Cluster<Catalog>, wish: Wish) -> Result<bool, String> {
+async fn ask(cluster: Cluster<Catalog>, wish: Wish) -> Result<bool, LeaderError> {
     let status = cluster.status();
-    let leader = status
-        .leader
-        .filter(|_| status.quorum)
-        .ok_or("nobody counts for all nodes")?;
-    let answer = cluster.call(leader, GIVE, peers::encode(&wish)?, ASKED_MAX).await;
-    let answer = answer.map_err(|error| format!("the leader did not count: {error:?}"))?;
-    peers::decode(GIVE, &answer)
+
+    let leader = status.leader.filter(|_| status.quorum).ok_or(LeaderError::NoLeader)?;
+    let answer = cluster
+        .call(
+            leader,
+            GIVE,
+            peers::encode(&wish).map_err(LeaderError::request)?,
+            ASKED_MAX,
+        )
+        .await;
+    let answer = answer.map_err(LeaderError::request)?;
+    peers::decode(GIVE, &answer).map_err(LeaderError::request)
 }
 
 /// Answers the node `from` on one of the two routes.
-pub fn answer(desk: &Desk, registry: &Registry, from: NodeId, route: &str, request: &[u8]) -> Result<Bytes, String> {
+pub fn answer(
+    desk: &Desk,
+    registry: &Registry,
+    from: NodeId,
+    route: &str,
+    request: &[u8],
+) -> Result<Bytes, PeerServiceError> {
     let (places, now) = (registry.places(), Instant::now());
     if route == GIVE {
         desk.leading()?;
         let wish: Wish = peers::decode(route, request)?;
-        return peers::encode(&places.give(from.0, &wish, now));
+        return Ok(peers::encode(&places.give(from.0, &wish, now))?);
     }
     let news: Vec<News> = peers::decode(route, request)?;
     places.learn(from.0, &news, now);
-    peers::encode(&())
+    Ok(peers::encode(&())?)
 }
 
 /// Tells the other nodes what the sessions of this one hold, until `stop` turns true, none of them holds a place any more,

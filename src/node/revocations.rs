@@ -7,10 +7,9 @@ mod fetch;
 mod reach;
 mod schedule;
 
-use std::sync::{Mutex, PoisonError};
-
 use argosy_cluster::Cluster;
 use futures_util::StreamExt;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -24,6 +23,27 @@ use crate::events::{Event, Journal};
 use crate::ids::Name;
 use crate::x509::RevocationList;
 use schedule::Schedule;
+
+/// A failure to fetch or install a revocation list.
+#[derive(Debug, thiserror::Error)]
+enum CrlRefreshError {
+    #[error(transparent)]
+    Fetch(#[from] fetch::FetchError),
+    #[error(transparent)]
+    Change(#[from] bans::NodeChangeError),
+    #[error("no whole answer came in {:?}", limits::REVOCATION_FETCH_MAX)]
+    Timeout,
+    #[error("it was not put in place: {0}")]
+    Rejected(crate::catalog::Rejection),
+    #[error("the answer {0}")]
+    Parse(#[source] pem::PemError),
+    #[error("the list cannot be read")]
+    Unreadable,
+    #[error("the list {0}")]
+    Unacceptable(String),
+    #[error("the authority's lists would have {0} bytes in all, over the limit of {REVOCATIONS_BYTES_MAX}")]
+    TooLarge(usize),
+}
 
 /// Fetches what is due.
 pub struct Revocations {
@@ -62,8 +82,8 @@ impl Revocations {
         }
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Schedule> {
-        self.schedule.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, Schedule> {
+        self.schedule.lock()
     }
 
     fn due(&self) -> Vec<(Name, RevocationSource)> {
@@ -85,7 +105,8 @@ impl Revocations {
             Ok(told) if was_failing => tracing::info!(authority = %name, told, "its revocation list is fetched again"),
             Ok(told) => tracing::debug!(authority = %name, told, "its revocation list was fetched"),
             Err(_) if was_failing => {}
-            Err(reason) => {
+            Err(error) => {
+                let reason = error.to_string();
                 tracing::warn!(authority = %name, url = %source.url, reason, "no revocation list could be fetched");
                 self.journal.record(Event::RevocationFetchFailed {
                     authority: name,
@@ -96,10 +117,10 @@ impl Revocations {
         }
     }
 
-    async fn bring(&self, name: &Name, source: &RevocationSource) -> Result<&'static str, String> {
+    async fn bring(&self, name: &Name, source: &RevocationSource) -> Result<&'static str, CrlRefreshError> {
         let fetching = fetch::fetch(&source.url);
         let body = tokio::time::timeout(limits::REVOCATION_FETCH_MAX, fetching).await;
-        let body = body.map_err(|_| format!("no whole answer came in {:?}", limits::REVOCATION_FETCH_MAX))??;
+        let body = body.map_err(|_| CrlRefreshError::Timeout)??;
         let list = read(&body)?;
         // Judged by what is there now: it may have been changed during the fetch.
         let view = self.cluster.view();
@@ -120,24 +141,28 @@ impl Revocations {
         let deadline = limits::REVOCATION_CHANGE_MAX;
         match bans::propose(&self.cluster, &self.node, now, transaction, deadline).await? {
             (_, Outcome::Applied) => Ok("it is newer, and put in place"),
-            (_, Outcome::Rejected(refusal)) => Err(format!("it was not put in place: {refusal}")),
+            (_, Outcome::Rejected(refusal)) => Err(CrlRefreshError::Rejected(refusal)),
         }
     }
 }
 
 /// The list of an answer, in DER (RFC 5280, 4.2.1.13) or PEM.
-fn read(body: &[u8]) -> Result<RevocationList, String> {
+fn read(body: &[u8]) -> Result<RevocationList, CrlRefreshError> {
     let text = std::str::from_utf8(body).ok();
     let list = match text.filter(|text| text.contains("-----BEGIN")) {
         Some(text) => pem::revocation_list(text),
-        None => RevocationList::read(body),
+        None => RevocationList::read(body).map_err(Into::into),
     };
-    list.map_err(|reason| format!("the answer {reason}"))
+    list.map_err(CrlRefreshError::Parse)
 }
 
 /// The authority with this list, if it is acceptable; `None`: it is no newer than the one that is there.
-fn with_list(authority: &Authority, list: RevocationList, now: UnixMillis) -> Result<Option<Authority>, String> {
-    let facts = list.facts().ok_or_else(|| "the list cannot be read".to_owned())?;
+fn with_list(
+    authority: &Authority,
+    list: RevocationList,
+    now: UnixMillis,
+) -> Result<Option<Authority>, CrlRefreshError> {
+    let facts = list.facts().ok_or(CrlRefreshError::Unreadable)?;
     let same_issuer = |present: &RevocationList| {
         let present = present.facts();
         present.is_some_and(|present| present.issuer_der == facts.issuer_der)
@@ -146,7 +171,7 @@ fn with_list(authority: &Authority, list: RevocationList, now: UnixMillis) -> Re
     let present = lists.iter().find(|list| same_issuer(list));
     let stale_from = (!authority.allow_stale_crl).then_some(now);
     let acceptable = check_crl(&list, &authority.certificates, Some(authority), stale_from);
-    acceptable.map_err(|reason| format!("the list {reason}"))?;
+    acceptable.map_err(|reason| CrlRefreshError::Unacceptable(reason.to_string()))?;
     if let Some(present) = present.and_then(RevocationList::facts)
         && !facts.is_newer_than(present)
     {
@@ -156,9 +181,7 @@ fn with_list(authority: &Authority, list: RevocationList, now: UnixMillis) -> Re
     lists.push(list.clone());
     let bytes: usize = lists.iter().map(|list| list.der().len()).sum();
     if bytes > REVOCATIONS_BYTES_MAX {
-        return Err(format!(
-            "the authority's lists would have {bytes} bytes in all, over the limit of {REVOCATIONS_BYTES_MAX}"
-        ));
+        return Err(CrlRefreshError::TooLarge(bytes));
     }
     Ok(Some(Authority {
         crls: lists,
@@ -212,7 +235,7 @@ mod tests {
                     assert_eq!(found.is_some(), changes);
                     assert!(found.is_none_or(|found| found.crls == [list]));
                 }
-                (Err(reason), Err(part)) => assert!(reason.contains(part), "{reason}"),
+                (Err(reason), Err(part)) => assert!(reason.to_string().contains(part), "{reason}"),
                 (found, expected) => panic!("{found:?} is not {expected:?}"),
             }
         };
@@ -230,7 +253,7 @@ mod tests {
         assert_eq!(read(made.der()).unwrap(), made);
         assert_eq!(read(pem::write("X509 CRL", made.der()).as_bytes()).unwrap(), made);
         for wrong in [&b""[..], b"<html>not found</html>", b"-----BEGIN X509 CRL-----\n"] {
-            assert!(read(wrong).unwrap_err().starts_with("the answer "));
+            assert!(read(wrong).unwrap_err().to_string().starts_with("the answer "));
         }
     }
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use argosy_cluster::{Cluster, RequestId};
 use tokio::sync::watch;
 
+use super::bans::NodeChangeError;
 use super::limits;
 use crate::catalog::limits::SEEN_MAX;
 use crate::catalog::{Actor, Catalog, Command, Outcome, Transaction, View};
@@ -53,7 +54,7 @@ pub async fn run(
                 },
             };
             if let Err(reason) = propose(&cluster, command, report_max).await {
-                tracing::debug!(reason, accounts = batch.len(), "who was used is reported later");
+                tracing::debug!(%reason, accounts = batch.len(), "who was used is reported later");
                 registry.note_used(batch.iter().cloned());
             }
         }
@@ -70,12 +71,12 @@ fn news(view: &View, used: BTreeSet<Name>, now: UnixMillis) -> (u32, Vec<Name>) 
     (day, used.into_iter().filter(unknown).collect())
 }
 
-async fn propose(cluster: &Cluster<Catalog>, command: Command, report_max: Duration) -> Result<(), String> {
+async fn propose(cluster: &Cluster<Catalog>, command: Command, report_max: Duration) -> Result<(), NodeChangeError> {
     let request = RequestId(crate::admin::border::random::<16>()?);
     let proposed = cluster.propose(request, command.encode(), report_max).await;
-    match proposed.map_err(|error| error.to_string())?.outcome {
+    match proposed?.outcome {
         Outcome::Applied => Ok(()),
-        Outcome::Rejected(refusal) => Err(refusal.to_string()),
+        Outcome::Rejected(refusal) => Err(NodeChangeError::Rejected(refusal)),
     }
 }
 

@@ -1,9 +1,11 @@
 //! Looks after staged uploads that nobody will finish: this node's own at start, and later on a storage that was not
 //! mounted then; departed nodes' by age.
 
+use std::sync::Arc;
 use std::time::Instant;
 
 use argosy_cluster::Cluster;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::clocks::Clocks;
@@ -24,8 +26,13 @@ pub async fn clean_at_start(vfs: &Vfs) {
 }
 
 /// Cleans every [`limits::CLEAN_STAGED_EVERY`] until `stop` turns true.
-pub async fn clean(vfs: Vfs, cluster: Cluster<Catalog>, clocks: Clocks, mut stop: watch::Receiver<bool>) {
-    let mut ages = Ages::new(clocks.of_cluster.now(), Instant::now());
+pub async fn clean(
+    vfs: Vfs,
+    cluster: Cluster<Catalog>,
+    clocks: Clocks,
+    ages: Arc<Mutex<Ages>>,
+    mut stop: watch::Receiver<bool>,
+) {
     loop {
         tokio::select! {
             () = tokio::time::sleep(limits::CLEAN_STAGED_EVERY) => {}
@@ -33,7 +40,7 @@ pub async fn clean(vfs: Vfs, cluster: Cluster<Catalog>, clocks: Clocks, mut stop
         }
         vfs.clean_at_start().await;
         // A storage of this machine's own has its dates: by the others' time all uploads there would have expired.
-        if !ages.can_be_told(clocks.of_cluster.now(), Instant::now()) || clocks.ages_files() {
+        if !ages.lock().can_be_told(clocks.of_cluster.now(), Instant::now()) || clocks.ages_files() {
             continue;
         }
         let members: Vec<u64> = cluster.status().members.keys().map(|node| node.0).collect();
@@ -44,7 +51,7 @@ pub async fn clean(vfs: Vfs, cluster: Cluster<Catalog>, clocks: Clocks, mut stop
 
 /// Whether this node's clock tells how old a file is. To one that was set ahead by a day all uploads that wait for their
 /// clients have expired, those that came through other nodes too.
-struct Ages {
+pub struct Ages {
     /// The clock when it was trusted last, and the moment of that.
     trusted: (UnixMillis, Instant),
     /// Since when it is not.
@@ -52,7 +59,7 @@ struct Ages {
 }
 
 impl Ages {
-    fn new(clock: UnixMillis, at: Instant) -> Self {
+    pub fn new(clock: UnixMillis, at: Instant) -> Self {
         Self {
             trusted: (clock, at),
             doubted: None,

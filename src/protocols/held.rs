@@ -27,42 +27,35 @@ pub trait Locks: Send + Sync {
 }
 
 /// Why a lock was not changed.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotLocked {
     /// This one is in the way.
+    #[error("account `{}` holds a lock", .0.account)]
     Held(Box<Lock>),
     /// One was in the way and is gone by now: try again.
+    #[error("another lock was in the way; try again")]
     Gone,
     /// It could not be asked, or it is not known whether it was done.
+    #[error("{0}")]
     Unavailable(String),
     /// It was refused; why.
+    #[error("{0}")]
     Refused(String),
 }
-
-impl std::fmt::Display for NotLocked {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Held(lock) => write!(f, "account `{}` holds a lock", lock.account),
-            Self::Gone => f.write_str("another lock was in the way; try again"),
-            Self::Unavailable(reason) | Self::Refused(reason) => f.write_str(reason),
-        }
-    }
-}
-
-impl std::error::Error for NotLocked {}
 
 /// Web sessions that were ended by their people before their cookies expired, on any node.
 pub trait EndedWebSessions: Send + Sync {
     /// Whether this one was, as far as this node knows.
     fn has(&self, session: u128) -> bool;
     /// Ends it everywhere. `until`: when its cookie expires.
-    fn end(&self, session: u128, account: Name, until: UnixMillis) -> BoxFuture<'_, Result<(), String>>;
+    fn end(&self, session: u128, account: Name, until: UnixMillis) -> BoxFuture<'_, Result<(), NotLocked>>;
 }
 
 /// What one node holds by itself: for tests, by the same rules.
 #[cfg(test)]
 pub mod testing {
-    use std::sync::{Mutex, MutexGuard, PoisonError};
+
+    use parking_lot::{Mutex, MutexGuard};
 
     use super::*;
     use crate::catalog::{EphemeralOp, EphemeralState, Rejection, SignedOut};
@@ -82,7 +75,7 @@ pub mod testing {
         }
 
         fn lock(&self) -> MutexGuard<'_, EphemeralState> {
-            self.held.lock().unwrap_or_else(PoisonError::into_inner)
+            self.held.lock()
         }
 
         fn change(&self, holding: &EphemeralOp) -> BoxFuture<'_, Result<(), NotLocked>> {
@@ -126,13 +119,13 @@ pub mod testing {
             self.lock().is_signed_out(session)
         }
 
-        fn end(&self, session: u128, account: Name, until: UnixMillis) -> BoxFuture<'_, Result<(), String>> {
+        fn end(&self, session: u128, account: Name, until: UnixMillis) -> BoxFuture<'_, Result<(), NotLocked>> {
             if let Err(refusal) = self.lock().may_sign_out(&account) {
-                return Box::pin(std::future::ready(Err(refusal.to_string())));
+                return Box::pin(std::future::ready(Err(NotLocked::Refused(refusal.to_string()))));
             }
             let ended = SignedOut { account, until };
             let done = self.change(&EphemeralOp::SignOut { session, ended });
-            Box::pin(async move { done.await.map_err(|error| error.to_string()) })
+            Box::pin(done)
         }
     }
 }

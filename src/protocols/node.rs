@@ -8,6 +8,8 @@ use std::sync::Arc;
 
 use super::held::{EndedWebSessions, Locks};
 use super::own_sessions::OwnSessions;
+use crate::auth::Refused;
+use crate::auth::password::RandomError;
 use crate::auth::{self, Authenticator};
 use crate::catalog::{Network, Object, Service, ViewSource};
 use crate::clock::Clock;
@@ -81,11 +83,13 @@ pub struct Claim<'a> {
 }
 
 /// Why there is no session.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum NotBegun {
     /// The one answer for all refusals; why is for the journal.
-    Refused(String),
+    #[error(transparent)]
+    Refused(#[from] Refused),
     /// The proof was good and a limit was not: that is told.
+    #[error("{0}")]
     TooMany(LimitReached),
 }
 
@@ -133,7 +137,7 @@ impl Node {
         let latest = view.services.get(service).map(|latest| latest.spec.max_sessions);
         let mut id = [0; 16];
         let random = aws_lc_rs::rand::fill(&mut id);
-        random.map_err(|_| NotBegun::Refused("the random generator failed".to_owned()))?;
+        random.map_err(|_| Refused::Random(RandomError))?;
         let new = NewSession {
             principal,
             service: service.clone(),
@@ -155,9 +159,9 @@ impl Node {
             return Err(NotBegun::TooMany(LimitReached::Account));
         }
         let judged = self.authenticator.judge_new(session, &self.name);
-        judged.map_err(|reason| NotBegun::Refused(reason.to_string()))?;
+        judged.map_err(Refused::SessionClosed)?;
         let shown = self.authenticator.has_shown_enough(&session.principal, service);
-        shown.map_err(|refused| NotBegun::Refused(refused.reason))?;
+        shown?;
         self.journal.record(Event::LoginAccepted {
             account: session.account().clone(),
             peer,
@@ -176,7 +180,7 @@ impl Node {
             let at = (claim.service, claim.peer.ip());
             reason = self.authenticator.with_certificate(reason, claim.user, certificate, at);
         }
-        flood.record(&self.journal, reason, |reason| Event::LoginRefused {
+        flood.record(&self.journal, reason, |reason| Event::LoginFailed {
             account: auth::shown_claim(claim.user),
             peer: claim.peer,
             service: claim.service.clone(),

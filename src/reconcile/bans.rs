@@ -71,7 +71,7 @@ impl Bans {
                 continue;
             }
             let entry = Told::of(ban.revision, &ban.spec);
-            self.journal.record(Event::BanBegan {
+            self.journal.record(Event::BanStarted {
                 ban: name.clone(),
                 target: entry.target.clone(),
                 reason: ban.spec.reason.clone(),
@@ -165,11 +165,11 @@ mod tests {
             }
         }
         let expected = [
-            "ban-began endless",
-            "ban-began timed",
+            "ban-started endless",
+            "ban-started timed",
             "ban-ended timed",
             "ban-ended old",
-            "ban-began endless",
+            "ban-started endless",
             "ban-ended endless",
         ];
         assert_eq!(said, expected);

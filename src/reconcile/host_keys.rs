@@ -5,6 +5,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use argosy_cluster::NodeError;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
@@ -13,16 +14,33 @@ use crate::auth::HostIdentity;
 use crate::catalog::{HostKey, Kind, Ref, Secret, Service, View};
 use crate::ids::Name;
 
+/// A failure to unseal and load a host key or TLS key.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum OpenKeyError {
+    #[error(transparent)]
+    Unseal(#[from] NodeError),
+    #[error("no answer in time from the members that hold its data key")]
+    Timeout,
+    #[error("the opened key is no text")]
+    NotUtf8,
+    #[error("the opened key {0}")]
+    HostKey(#[source] crate::auth::host_identity::HostIdentityError),
+    #[error(transparent)]
+    Tls(#[from] crate::listener::tls::TlsIdentityError),
+    #[error("nobody has signed it yet")]
+    NotIssued,
+}
+
 /// Opens what the cluster has sealed: context and sealed bytes to secret, or why not.
 pub type Unseal = Arc<
-    dyn Fn(Vec<u8>, Vec<u8>) -> Pin<Box<dyn Future<Output = Result<Zeroizing<Vec<u8>>, String>> + Send>> + Send + Sync,
+    dyn Fn(Vec<u8>, Vec<u8>) -> Pin<Box<dyn Future<Output = Result<Zeroizing<Vec<u8>>, NodeError>> + Send>>
+        + Send
+        + Sync,
 >;
 
 /// Host keys in use, by name.
 pub type Opened = BTreeMap<Name, Arc<HostIdentity>>;
-
-/// Why a key is not open yet that others could open.
-pub const LATE: &str = "no answer in time from the members that hold its data key";
 
 /// What `service` shows: the first key of each algorithm in its list, where that is open. A later one waits for its turn,
 /// also where the first cannot be opened, and also with a certificate, which OpenSSH asks for before the plain key that
@@ -83,21 +101,21 @@ impl HostKeys {
                     if self.failed.insert(name.clone(), object.revision) != Some(object.revision) {
                         tracing::error!(host_key = %name, %reason, "a host key cannot be opened");
                     }
-                    failures.insert(format!("host-key/{name}"), reason);
+                    failures.insert(format!("host-key/{name}"), reason.to_string());
                 }
             }
         }
         failures
     }
 
-    async fn open(&self, name: &Name, key: &HostKey, until: Instant) -> Result<HostIdentity, String> {
+    async fn open(&self, name: &Name, key: &HostKey, until: Instant) -> Result<HostIdentity, OpenKeyError> {
         let opening = (self.unseal)(Secret::context(Kind::HostKey, name), key.private.sealed.clone());
         let secret = match tokio::time::timeout_at(until, opening).await {
             Ok(opened) => opened?,
-            Err(_) => return Err(LATE.to_owned()),
+            Err(_) => return Err(OpenKeyError::Timeout),
         };
-        let text = std::str::from_utf8(&secret).map_err(|_| "the opened key is no text".to_owned())?;
-        HostIdentity::parse(text, key.certificate.as_deref()).map_err(|reason| format!("the opened key {reason}"))
+        let text = std::str::from_utf8(&secret).map_err(|_| OpenKeyError::NotUtf8)?;
+        HostIdentity::parse(text, key.certificate.as_deref()).map_err(OpenKeyError::HostKey)
     }
 }
 

@@ -13,9 +13,7 @@ pub mod sessions;
 pub mod tls;
 
 use std::collections::BTreeMap;
-use std::panic::AssertUnwindSafe;
 
-use futures_util::FutureExt;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -53,56 +51,26 @@ pub struct Reconciler {
 }
 
 impl Reconciler {
-    /// Runs until `stop` turns true; then closes the ports. Sessions are judged until the last connection has ended:
-    /// what is taken away while a node drains is taken away there too.
-    pub async fn run(mut self, mut stop: watch::Receiver<bool>) {
-        let (judged, mut sessions_judged) = watch::channel(0);
-        let (drained, until_drained) = watch::channel(false);
-        let sessions = self
-            .sessions
-            .run(self.view.clone(), self.revisions.clone(), judged, until_drained);
-        let sessions = tokio::spawn(sessions);
-        let mut doors = Doors {
-            host_keys: self.host_keys,
-            handshakes: self.handshakes,
-            ports: self.ports,
-            bans: self.bans,
-            expiries: self.expiries,
-        };
+    /// Reconciles keys and ports until `stop` turns true, then closes the ports and drains their connections.
+    ///
+    /// [`sessions::Sessions::run`] runs separately and reports its revision in `sessions_checked`. After a panic this
+    /// can be called again: every pass compares the complete view with the ports that are open.
+    pub async fn run(&mut self, mut sessions_checked: watch::Receiver<u64>, mut stop: watch::Receiver<bool>) {
         let mut timer = tokio::time::interval(limits::PASS_EVERY);
         timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut tried = Enforced::default();
         while !*stop.borrow_and_update() {
             self.revisions.mark_unchanged();
             let view = (self.view)();
             let again_at = Instant::now() + limits::PASS_PAUSE;
-            // A bug in one pass must not end enforcement: it is said, shown, and the next pass tries again.
-            match AssertUnwindSafe(doors.pass(&view)).catch_unwind().await {
-                Ok(failures) => {
-                    tried = Enforced {
-                        revision: view.revision,
-                        failures,
-                    }
-                }
-                Err(_) => {
-                    tracing::error!(
-                        revision = view.revision,
-                        "a pass over keys and ports panicked; it is tried again"
-                    );
-                    tried
-                        .failures
-                        .insert("reconcile".to_owned(), "it panicked; see the log".to_owned());
-                }
-            }
+            let tried = Enforced {
+                revision: view.revision,
+                failures: self.pass(&view).await,
+            };
             loop {
-                publish(&self.enforced, &tried, *sessions_judged.borrow_and_update());
+                publish(&self.enforced, &tried, *sessions_checked.borrow_and_update());
                 tokio::select! {
-                    // Sessions may be judged later than doors are tried: that alone needs no new pass.
-                    changed = sessions_judged.changed(), if !sessions.is_finished() => {
-                        if changed.is_ok() {
-                            continue;
-                        }
-                    }
+                    // Progress on sessions is published without a new pass.
+                    Ok(()) = sessions_checked.changed() => continue,
                     _ = self.revisions.changed() => {}
                     _ = timer.tick() => {}
                     _ = stop.changed() => {}
@@ -112,22 +80,9 @@ impl Reconciler {
             tokio::time::sleep_until(again_at).await;
         }
         let view = (self.view)();
-        doors.ports.close_all(&view, "the node is stopping").await;
-        drained.send_replace(true);
-        let _ = sessions.await;
+        self.ports.close_all(&view, "the node is stopping").await;
     }
-}
 
-/// What lets connections in, or not: keys to show, ports to accept on, bans, and what ends soon.
-struct Doors {
-    host_keys: host_keys::HostKeys,
-    handshakes: tls::Handshakes,
-    ports: ports::Ports,
-    bans: bans::Bans,
-    expiries: expiry::Expiries,
-}
-
-impl Doors {
     async fn pass(&mut self, view: &View) -> BTreeMap<String, String> {
         self.bans.pass(view);
         self.expiries.pass(view);

@@ -18,6 +18,20 @@ use crate::events::{Event, Journal};
 use crate::ids::Name;
 use crate::listener::{Remaining, TlsSource};
 
+/// A failure to open the port of a service.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum OpenPortError {
+    #[error(transparent)]
+    Random(#[from] crate::auth::password::RandomError),
+    #[error("{address} cannot be opened: {error}")]
+    Bind {
+        address: SocketAddr,
+        #[source]
+        error: std::io::Error,
+    },
+}
+
 /// A service's host keys as they are now; read at each new connection.
 pub type HostKeySource = Arc<ArcSwap<Vec<Arc<HostIdentity>>>>;
 
@@ -47,7 +61,7 @@ pub trait Opener: Send + Sync {
         kind: ServiceKind,
         address: SocketAddr,
         material: Material,
-    ) -> BoxFuture<'_, Result<Box<dyn OpenPort>, String>>;
+    ) -> BoxFuture<'_, Result<Box<dyn OpenPort>, OpenPortError>>;
 }
 
 /// A port that accepts.
@@ -226,7 +240,7 @@ impl Ports {
                 port.show(keys);
                 self.open.insert(name, port);
             }
-            Err(reason) => self.fail(&name, address, reason),
+            Err(error) => self.fail(&name, address, error.to_string()),
         }
     }
 
@@ -291,7 +305,8 @@ fn drain_time(view: &View, name: &Name) -> Duration {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use std::sync::Mutex;
+
+    use parking_lot::Mutex;
 
     use super::*;
     use crate::catalog::{Object, Service};
@@ -308,7 +323,7 @@ mod tests {
     impl OpenPort for Opened1 {
         fn close(self: Box<Self>) -> BoxFuture<'static, Remaining> {
             Box::pin(async move {
-                self.1.lock().unwrap().remove(&self.0);
+                self.1.lock().remove(&self.0);
                 Remaining::none()
             })
         }
@@ -321,13 +336,16 @@ mod tests {
             _kind: ServiceKind,
             address: SocketAddr,
             material: Material,
-        ) -> BoxFuture<'_, Result<Box<dyn OpenPort>, String>> {
+        ) -> BoxFuture<'_, Result<Box<dyn OpenPort>, OpenPortError>> {
             Box::pin(async move {
-                if self.taken.lock().unwrap().contains(&address) {
-                    return Err("the address is in use".to_owned());
+                if self.taken.lock().contains(&address) {
+                    return Err(OpenPortError::Bind {
+                        address,
+                        error: std::io::Error::other("the address is in use"),
+                    });
                 }
                 assert!(
-                    self.open.lock().unwrap().insert(address, material.host_keys).is_none(),
+                    self.open.lock().insert(address, material.host_keys).is_none(),
                     "opened twice"
                 );
                 Ok(Box::new(Opened1(address, self.open.clone())) as Box<dyn OpenPort>)
@@ -373,14 +391,14 @@ mod tests {
             handshakes: &none,
         };
         let at = |port: u16| SocketAddr::from(([127, 0, 0, 1], port));
-        let addresses = |world: &World| world.open.lock().unwrap().keys().copied().collect::<Vec<_>>();
+        let addresses = |world: &World| world.open.lock().keys().copied().collect::<Vec<_>>();
 
         let first = view(&[("sftp", Service::sftp(22, vec![main.clone()]))]);
         assert_eq!(ports.pass(&first, &keys).await, BTreeMap::new());
         assert_eq!(addresses(&world), [at(22)]);
         assert_eq!(ports.pass(&first, &keys).await, BTreeMap::new());
 
-        let before = world.open.lock().unwrap()[&at(22)].load_full();
+        let before = world.open.lock()[&at(22)].load_full();
         let rotated = [(main.clone(), key(2))].into();
         let rotated = Opened {
             host_keys: &rotated,
@@ -388,15 +406,15 @@ mod tests {
         };
         ports.pass(&first, &rotated).await;
         assert!(
-            !Arc::ptr_eq(&world.open.lock().unwrap()[&at(22)].load()[0], &before[0]),
+            !Arc::ptr_eq(&world.open.lock()[&at(22)].load()[0], &before[0]),
             "a new key is shown on the same port"
         );
 
-        world.taken.lock().unwrap().push(at(23));
+        world.taken.lock().push(at(23));
         let moved = view(&[("sftp", Service::sftp(23, vec![main.clone()]))]);
         let failures = ports.pass(&moved, &keys).await;
         assert_eq!(failures["service/sftp"], "the address is in use");
-        world.taken.lock().unwrap().clear();
+        world.taken.lock().clear();
         assert_eq!(ports.pass(&moved, &keys).await, BTreeMap::new());
         assert_eq!(addresses(&world), [at(23)]);
 
@@ -429,7 +447,7 @@ mod tests {
             let failures = ports.pass(&services, &opened).await;
             let is_told = failures.get("service/sftp").is_some_and(|why| why.contains("host key"));
             assert_eq!(is_told, keys.is_empty(), "{what}: {failures:?}");
-            let found: Vec<u16> = world.open.lock().unwrap().keys().map(SocketAddr::port).collect();
+            let found: Vec<u16> = world.open.lock().keys().map(SocketAddr::port).collect();
             assert_eq!(found, open, "{what}");
         }
     }

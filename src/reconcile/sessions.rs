@@ -1,7 +1,6 @@
 //! Closes sessions that a change, or time, has taken the ground from. A task of its own: what somebody may no longer
 //! have is taken away at once, whatever keys and ports wait for.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use tokio::sync::watch;
@@ -14,6 +13,7 @@ use crate::clock::Clock;
 use crate::session::{CloseReason, Registry};
 
 /// Judges every live session against each view.
+#[derive(Clone)]
 pub struct Sessions {
     /// The node's sessions.
     pub registry: Arc<Registry>,
@@ -38,16 +38,8 @@ impl Sessions {
             revisions.mark_unchanged();
             let now = view();
             let again_at = Instant::now() + limits::PASS_PAUSE;
-            // A bug in one pass must not end enforcement: it is said, and the next pass tries again.
-            match catch_unwind(AssertUnwindSafe(|| self.pass(&now))) {
-                Ok(()) => {
-                    judged.send_if_modified(|before| std::mem::replace(before, now.revision) != now.revision);
-                }
-                Err(_) => tracing::error!(
-                    revision = now.revision,
-                    "judging the sessions panicked; it is tried again"
-                ),
-            }
+            self.pass(&now);
+            judged.send_if_modified(|before| std::mem::replace(before, now.revision) != now.revision);
             tokio::select! {
                 _ = revisions.changed() => {}
                 _ = timer.tick() => {}
@@ -60,12 +52,12 @@ impl Sessions {
     /// Closes every session for a while after a host key was changed.
     #[cfg(feature = "planted")]
     fn drop_at_new_keys(&self, view: &View) {
-        static SEEN: std::sync::Mutex<(u64, Option<Instant>)> = std::sync::Mutex::new((0, None));
+        static SEEN: parking_lot::Mutex<(u64, Option<Instant>)> = parking_lot::Mutex::new((0, None));
         if !crate::planted::is(crate::planted::Bug::DropAtNewKeys) {
             return;
         }
         let newest = view.host_keys.iter().map(|(_, key)| key.revision).max().unwrap_or(0);
-        let mut seen = SEEN.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut seen = SEEN.lock();
         if seen.0 < newest {
             // The first key is no change.
             *seen = (newest, (seen.0 > 0).then(Instant::now));

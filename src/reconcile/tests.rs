@@ -1,8 +1,9 @@
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::*;
@@ -10,9 +11,13 @@ use crate::catalog::testing::object;
 use crate::catalog::{Account, PasswordHash, Service, ServiceKind};
 use crate::clock::{Clock, UnixMillis};
 use crate::events::Journal;
+use crate::events::metrics::Metrics;
 use crate::ids::{Name, SessionId};
 use crate::listener::Remaining;
+use crate::node::supervisor::{RestartPolicy, Supervisor};
+use crate::node::workers::start_reconcilers;
 use crate::reconcile::host_keys::HostKeys;
+use crate::reconcile::ports::OpenPortError;
 use crate::reconcile::ports::{Material, OpenPort, Opener, Ports};
 use crate::reconcile::sessions::Sessions;
 use crate::session::{CloseReason, Credential, NewSession, Principal, Registered, Registry, testing};
@@ -27,10 +32,11 @@ impl Opener for NoPorts {
         &self,
         _service: Name,
         _kind: ServiceKind,
-        _address: SocketAddr,
+        address: SocketAddr,
         _material: Material,
-    ) -> BoxFuture<'_, Result<Box<dyn OpenPort>, String>> {
-        Box::pin(async { Err("no port is opened in this test".to_owned()) })
+    ) -> BoxFuture<'_, Result<Box<dyn OpenPort>, OpenPortError>> {
+        let error = std::io::Error::other("no port is opened in this test");
+        Box::pin(async move { Err(OpenPortError::Bind { address, error }) })
     }
 }
 
@@ -76,6 +82,7 @@ struct World {
     stop: watch::Sender<bool>,
     held: Registered,
     running: tokio::task::JoinHandle<()>,
+    supervisor: Supervisor,
 }
 
 impl World {
@@ -84,7 +91,7 @@ impl World {
         let latest = Arc::new(Mutex::new(Arc::new(first)));
         let source: ViewSource = {
             let latest = latest.clone();
-            Arc::new(move || latest.lock().unwrap().clone())
+            Arc::new(move || latest.lock().clone())
         };
         let registry = Arc::new(Registry::default());
         let digest = crate::auth::password::digest("hash");
@@ -118,19 +125,21 @@ impl World {
             expiries: super::expiry::Expiries::new(Journal::default(), Clock::system()),
             enforced,
         };
+        let supervisor = Supervisor::new(RestartPolicy::default(), &Metrics::default());
         Self {
             latest,
             revisions,
             enforced: enforced_now,
             stop,
             held,
-            running: tokio::spawn(reconciler.run(stopped)),
+            running: start_reconcilers(&supervisor, reconciler, |_| async {}, stopped),
+            supervisor,
         }
     }
 
     fn publish(&self, view: View) {
         let revision = view.revision;
-        *self.latest.lock().unwrap() = Arc::new(view);
+        *self.latest.lock() = Arc::new(view);
         self.revisions.send_replace(revision);
     }
 
@@ -177,7 +186,7 @@ impl Opener for Draining {
         _kind: ServiceKind,
         _address: SocketAddr,
         _material: Material,
-    ) -> BoxFuture<'_, Result<Box<dyn OpenPort>, String>> {
+    ) -> BoxFuture<'_, Result<Box<dyn OpenPort>, OpenPortError>> {
         let port: Box<dyn OpenPort> = Box::new(self.clone());
         Box::pin(async move { Ok(port) })
     }
@@ -214,6 +223,66 @@ async fn what_is_taken_away_while_a_node_drains_is_taken_away_there_too() {
     assert!(matches!(closed, Ok(CloseReason::Revoked(_))), "{closed:?}");
     port.over.notify_one();
     world.ended().await;
+}
+
+/// Records the ports that it opens and closes, and panics when it is to open the service `bug`.
+#[derive(Clone, Default)]
+struct Panicking(Arc<Mutex<Vec<&'static str>>>);
+
+impl Opener for Panicking {
+    fn open(
+        &self,
+        service: Name,
+        _kind: ServiceKind,
+        _address: SocketAddr,
+        _material: Material,
+    ) -> BoxFuture<'_, Result<Box<dyn OpenPort>, OpenPortError>> {
+        assert_ne!(service.as_str(), "bug");
+        self.0.lock().push("open");
+        let port: Box<dyn OpenPort> = Box::new(self.clone());
+        Box::pin(async move { Ok(port) })
+    }
+}
+
+impl OpenPort for Panicking {
+    fn close(self: Box<Self>) -> BoxFuture<'static, Remaining> {
+        self.0.lock().push("close");
+        Box::pin(async { Remaining::none() })
+    }
+}
+
+#[tokio::test]
+async fn a_panicking_reconciler_is_not_ready_and_keeps_its_ports_open() {
+    let with_services = |revision: u64, enabled: bool, services: &[&str]| {
+        let mut view = view(revision, enabled);
+        view.host_keys.clear();
+        for (service, port) in services.iter().zip(21..) {
+            view.services
+                .insert(name(service), object(service, Service::ftp(ServiceKind::Ftp, port)));
+        }
+        view
+    };
+    let ports = Panicking::default();
+    let mut world = World::start(with_services(1, true, &["ftp"]), Arc::new(ports.clone()));
+    let scenario = async {
+        world.enforced.wait_for(|now| now.revision == 1).await.unwrap();
+        assert!(world.supervisor.not_ready_reasons().is_empty());
+
+        world.publish(with_services(2, true, &["ftp", "bug"]));
+        while world.supervisor.not_ready_reasons() != ["essential worker service-reconciler is crash-looping"] {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        world.publish(with_services(3, false, &["ftp", "bug"]));
+        world.held.session().closed().await;
+        assert_eq!(world.enforced.borrow().revision, 1);
+
+        world.publish(with_services(4, false, &["ftp"]));
+        world.enforced.wait_for(|now| now.revision == 4).await.unwrap();
+    };
+    tokio::time::timeout(PATIENCE, scenario).await.unwrap();
+    assert_eq!(*ports.0.lock(), ["open"]);
+    world.ended().await;
+    assert_eq!(*ports.0.lock(), ["open", "close"]);
 }
 
 #[tokio::test]

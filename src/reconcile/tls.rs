@@ -9,16 +9,18 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use tokio::time::Instant;
 
-use super::host_keys::{LATE, Unseal};
+use super::host_keys::OpenKeyError;
+use super::host_keys::Unseal;
 use super::limits;
 use crate::catalog::{Certificate, Kind, Secret, Service, ServiceKind, TlsSettings, View};
 use crate::clock::Clock;
 use crate::ids::Name;
 use crate::listener::TlsSource;
+use crate::listener::tls::TlsConfigError;
 use crate::listener::tls::{Built, Identity, Ingredients, SharedSecret};
 
 /// The configuration of each service that has certificates, or why it has none.
-type Current = BTreeMap<Name, Result<Arc<rustls::ServerConfig>, String>>;
+type Current = BTreeMap<Name, Result<Arc<rustls::ServerConfig>, TlsConfigError>>;
 
 /// What a configuration was made of: the kind of the service, settings, certificates and authorities with the revisions of their last change.
 type Recipe = (ServiceKind, TlsSettings, Vec<(Name, u64)>, Vec<(Name, u64)>);
@@ -30,7 +32,7 @@ struct Opened {
 
 struct Made {
     recipe: Recipe,
-    built: Result<Built, String>,
+    built: Result<Built, TlsConfigError>,
 }
 
 /// Keeps configurations as the view has them.
@@ -65,7 +67,7 @@ impl Handshakes {
         Arc::new(move || match current.load().get(&service) {
             Some(Ok(config)) => Ok(config.clone()),
             Some(Err(reason)) => Err(reason.clone()),
-            None => Err("the service has no certificate".to_owned()),
+            None => Err(TlsConfigError::NoCertificate),
         })
     }
 
@@ -89,7 +91,7 @@ impl Handshakes {
                 changed = true;
             }
             if let Some(Err(reason)) = self.made.get(name).map(|made| &made.built) {
-                failures.insert(format!("service/{name}"), reason.clone());
+                failures.insert(format!("service/{name}"), reason.to_string());
             }
         }
         if changed || self.made.len() != self.current.load().len() {
@@ -111,7 +113,7 @@ impl Handshakes {
         (service.kind, settings.clone(), certificates, authorities)
     }
 
-    fn build(&self, name: &Name, service: &Service, view: &View) -> Result<Built, String> {
+    fn build(&self, name: &Name, service: &Service, view: &View) -> Result<Built, TlsConfigError> {
         let settings = &service.tls;
         let identities = settings.certificates.iter();
         let identities = identities.filter_map(|name| Some(self.opened.get(name.name())?.identity.clone()));
@@ -166,16 +168,16 @@ impl Handshakes {
                     if self.failed.insert(name.clone(), object.revision) != Some(object.revision) {
                         tracing::error!(certificate = %name, %reason, "a certificate cannot be opened");
                     }
-                    failures.insert(format!("certificate/{name}"), reason);
+                    failures.insert(format!("certificate/{name}"), reason.to_string());
                 }
             }
         }
         failures
     }
 
-    async fn open(&self, name: &Name, certificate: &Certificate, until: Instant) -> Result<Identity, String> {
+    async fn open(&self, name: &Name, certificate: &Certificate, until: Instant) -> Result<Identity, OpenKeyError> {
         let Some(issued) = &certificate.issued else {
-            return Err("nobody has signed it yet".to_owned());
+            return Err(OpenKeyError::NotIssued);
         };
         let opening = (self.unseal)(
             Secret::context(Kind::Certificate, name),
@@ -183,9 +185,9 @@ impl Handshakes {
         );
         let secret = match tokio::time::timeout_at(until, opening).await {
             Ok(opened) => opened?,
-            Err(_) => return Err(LATE.to_owned()),
+            Err(_) => return Err(OpenKeyError::Timeout),
         };
-        Identity::open(&issued.chain, &secret)
+        Ok(Identity::open(&issued.chain, &secret)?)
     }
 }
 

@@ -10,16 +10,36 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::{Registry, Session};
 use crate::ids::{Name, SessionId};
+
+/// A failure to have the leader count sessions or failed logins.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum LeaderError {
+    #[error("no leader is known")]
+    NoLeader,
+    #[error("the leader did not answer in time")]
+    Timeout,
+    #[error("the leader did not count: {0}")]
+    Request(#[source] Box<dyn std::error::Error + Send + Sync>),
+}
+
+impl LeaderError {
+    /// Wraps the error of a request to the leader.
+    pub fn request(error: impl std::error::Error + Send + Sync + 'static) -> Self {
+        Self::Request(Box::new(error))
+    }
+}
 
 /// How long a login waits for the leader.
 pub const ASKED_MAX: Duration = Duration::from_millis(500);
@@ -65,7 +85,7 @@ pub trait Leader: Send + Sync + 'static {
     fn node(&self) -> u64;
 
     /// Asks it for a place; whether there was one. An error: nobody leads, or it does not answer.
-    fn give(&self, wish: Wish) -> BoxFuture<'static, Result<bool, String>>;
+    fn give(&self, wish: Wish) -> BoxFuture<'static, Result<bool, LeaderError>>;
 }
 
 /// What was last heard of a place.
@@ -165,11 +185,11 @@ impl Places {
     }
 
     fn told(&self) -> MutexGuard<'_, AllTold> {
-        self.told.lock().unwrap_or_else(PoisonError::into_inner)
+        self.told.lock()
     }
 
     fn untold(&self) -> MutexGuard<'_, Vec<News>> {
-        self.untold.lock().unwrap_or_else(PoisonError::into_inner)
+        self.untold.lock()
     }
 }
 
@@ -222,9 +242,9 @@ impl Registry {
             number: self.places.next_number(),
         };
         let given = tokio::time::timeout(ASKED_MAX, leader.give(wish.clone())).await;
-        let given = given.unwrap_or_else(|_| Err("the leader did not answer in time".to_owned()));
+        let given = given.unwrap_or(Err(LeaderError::Timeout));
         let is_given = given.unwrap_or_else(|reason| {
-            tracing::debug!(reason, "this node counts the sessions of an account by itself");
+            tracing::debug!(%reason, "this node counts the sessions of an account by itself");
             self.places.give(leader.node(), &wish, Instant::now())
         });
         if is_given {

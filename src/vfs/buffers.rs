@@ -3,9 +3,10 @@
 //!
 //! How many bytes may be on their way is left to the protocols.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use super::limits::{BUFFER_BYTES, BUFFERS_KEPT_BYTES_MAX, HEAD_BYTES_MAX};
 
@@ -31,8 +32,8 @@ impl Buffers {
         }
     }
 
-    fn shelf(&self, shelf: usize) -> std::sync::MutexGuard<'_, Vec<Vec<u8>>> {
-        self.shelves[shelf].lock().unwrap_or_else(PoisonError::into_inner)
+    fn shelf(&self, shelf: usize) -> parking_lot::MutexGuard<'_, Vec<Vec<u8>>> {
+        self.shelves[shelf].lock()
     }
 
     fn give_back(&self, bytes: Vec<u8>) {

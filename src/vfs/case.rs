@@ -3,10 +3,11 @@
 //! What ignoring case means for rights is left to `access`.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
 use arc_swap::ArcSwapOption;
+use parking_lot::Mutex;
 
 use super::health::recovered;
 use super::local::{Root, STAGING, entries, told};
@@ -44,7 +45,7 @@ impl Case {
     }
 
     fn knows(&self, storage: &Object<Storage>) -> bool {
-        let looked = self.looked.lock().unwrap_or_else(PoisonError::into_inner);
+        let looked = self.looked.lock();
         let at = looked.get(&storage.name);
         at.is_some_and(|(root, said)| *root == storage.spec.root && *said == storage.spec.case_insensitive)
     }
@@ -53,7 +54,7 @@ impl Case {
     fn note(&self, storage: &Object<Storage>, unsaid: bool) -> bool {
         let (name, spec) = (&storage.name, &storage.spec);
         // Held to the end: of two that note something, neither is lost.
-        let mut looked = self.looked.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut looked = self.looked.lock();
         looked.insert(name.clone(), (spec.root.clone(), spec.case_insensitive));
         let mut found = self.found().as_deref().cloned().unwrap_or_default();
         let before = found.remove(name).is_some();

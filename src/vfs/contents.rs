@@ -68,7 +68,7 @@ impl Vfs {
             }
             Err(error) => Err(error),
         };
-        asker.recorded(FileVerb::Opened, path, None, result)
+        asker.recorded(FileVerb::Hashed, path, None, result)
     }
 
     /// The numbers of the user and the group to whom new files belong.

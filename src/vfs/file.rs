@@ -9,8 +9,9 @@ use std::io::IoSliceMut;
 use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
+use parking_lot::{Mutex, MutexGuard};
 use rustix::io::{Errno, ReadWriteFlags};
 
 use super::change::{rights_for, set_in_place};
@@ -170,7 +171,7 @@ impl Core {
             Some(staged) => &staged.failed,
             None => &self.counts.failed,
         };
-        failed.lock().unwrap_or_else(PoisonError::into_inner)
+        failed.lock()
     }
 
     /// A write was refused or failed: an upload that lacks its bytes is not published, though the next may succeed.
@@ -237,7 +238,7 @@ impl Core {
     pub(super) fn write(&self, offset: u64, chunk: &[u8]) -> Result<(), VfsError> {
         self.change_content(chunk.len() as u64, || {
             let appended = self.staged.as_ref().filter(|_| self.append);
-            let _appending = appended.map(|staged| staged.appending.lock().unwrap_or_else(PoisonError::into_inner));
+            let _appending = appended.map(|staged| staged.appending.lock());
             // In place the kernel finds the end by itself, and yet takes no offset that no file has.
             let offset = if self.append { self.attributes()?.size } else { offset };
             self.write_all(offset, chunk)?;

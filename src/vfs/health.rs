@@ -2,8 +2,9 @@
 //! could not be cleaned was, or nothing more was found unreadable for a while.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::limits::UNREAD_KEPT;
 use super::local::Root;
@@ -31,7 +32,7 @@ enum Fault {
 
 impl Health {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Name, Fault>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Marks a storage; the first failure is written to the journal and the log.

@@ -3,9 +3,10 @@
 //! Memory does not grow with the folder, nor with the partials; only mounts and the session's own uploads are held.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use rustix::fs::{Dir, OFlags};
 use rustix::io::Errno;
 
@@ -32,7 +33,7 @@ impl Listing {
     pub async fn next(&mut self, max: usize) -> Result<Vec<Entry>, VfsError> {
         let (asker, reader) = (self.asker.clone(), self.reader.clone());
         let job = move || {
-            let mut reader = reader.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut reader = reader.lock();
             reader.next(&asker, max)
         };
         match &self.storage {

@@ -52,10 +52,11 @@ mod writes;
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use crate::catalog::{AgeSource, Object, Operation, Storage, View, ViewSource};
 use crate::clock::Clock;
@@ -286,7 +287,7 @@ impl Vfs {
         let asker = self.asker(session);
         let result = Self::open_file(&asker, path, options).await;
         if let Err(error) = &result {
-            asker.record(FileVerb::Opened, path, None, 0, Some(error.to_string()));
+            asker.record(FileVerb::OpenFailed, path, None, 0, Some(error));
         }
         result
     }
@@ -354,7 +355,7 @@ impl Vfs {
     ) -> Result<(), VfsError> {
         let asker = self.asker(session);
         let job = move |asker: &Asker, place| change::make_folder(asker, place, mode);
-        let tell = in_event(FileVerb::FolderMade, path, None);
+        let tell = in_event(FileVerb::FolderCreated, path, None);
         Self::change_one(&asker, [Operation::MakeFolder], path, job, tell).await
     }
 

@@ -46,7 +46,7 @@ impl Vfs {
         if found.is_ok_and(|found| found.file_type == FileType::Folder) {
             return Ok(None);
         }
-        asker.record(FileVerb::Opened, path, None, 0, Some(error.to_string()));
+        asker.record(FileVerb::OpenFailed, path, None, 0, Some(&error));
         Err(error)
     }
 }

@@ -8,9 +8,10 @@
 //! Which rates are set is the catalog's; at each step the latest view is asked.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -124,7 +125,7 @@ impl Paid {
     /// Gives back what did not pass after all.
     pub(super) fn refund(&self, bytes: u64) {
         for bucket in &self.0 {
-            bucket.level.lock().unwrap_or_else(PoisonError::into_inner).bytes += bytes as f64;
+            bucket.level.lock().bytes += bytes as f64;
         }
     }
 }
@@ -153,11 +154,7 @@ impl Call {
         let turn = bucket.line.clone().lock_owned().await;
         while let Some(rate) = rate() {
             let now = Instant::now();
-            let taken = bucket
-                .level
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .take(self.bytes, rate, now);
+            let taken = bucket.level.lock().take(self.bytes, rate, now);
             match taken {
                 Ok(()) => {
                     paid.0.push(bucket);
@@ -215,7 +212,7 @@ impl Pace {
     }
 
     fn bucket(&self, whose: Whose, direction: Direction, rate: u64) -> Arc<Bucket> {
-        let mut buckets = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut buckets = self.0.lock();
         let key = (whose, direction);
         if let Some(bucket) = buckets.known.get(&key) {
             return bucket.clone();
@@ -223,7 +220,7 @@ impl Pace {
         let now = Instant::now();
         if buckets.known.len() >= buckets.prune_at.max(PACES_MIN) {
             buckets.known.retain(|_, bucket| {
-                let mut level = bucket.level.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut level = bucket.level.lock();
                 // Who has its turn and nothing to pay holds the line, and not the bucket.
                 Arc::strong_count(bucket) > 1 || Arc::strong_count(&bucket.line) > 1 || !level.is_full(now)
             });
@@ -303,7 +300,7 @@ mod tests {
         for number in 0..1_000 {
             pace.bucket(Whose::Session(SessionId(number)), Direction::Up, 1_000);
         }
-        assert!(pace.0.lock().unwrap().known.len() <= PACES_MIN + 1);
+        assert!(pace.0.lock().known.len() <= PACES_MIN + 1);
     }
 
     #[test]

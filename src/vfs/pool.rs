@@ -4,9 +4,10 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::{Semaphore, oneshot};
 
 use super::VfsError;
@@ -26,7 +27,7 @@ impl Pools {
     /// The pool of `storage`. Calls to a file server that was given up may never end: where they hold the pool, each change of
     /// the storage gives it new threads once, so that it works when it has its old root back.
     pub(super) fn get(&self, storage: &Object<Storage>, now: impl FnOnce() -> Instant) -> Pool {
-        let mut pools = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pools = self.0.lock();
         let (revision, pool) = pools
             .entry(storage.spec.root.clone())
             .or_insert_with(|| (storage.revision, Pool::new()));
@@ -75,7 +76,7 @@ struct State {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Sees to it that a thread looks for work, if there is any and none looks already.
@@ -143,7 +144,7 @@ impl Pool {
     /// One at a time on this node: of several uploads that may each replace the same file only, one does. Blocks; for
     /// jobs of the pool.
     pub(super) fn turn(&self) -> MutexGuard<'_, ()> {
-        self.shared.turn.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.turn.lock()
     }
 
     /// Whether none of the jobs that run has ended for [`HANGS_AFTER`], as where a file server does not answer.
@@ -275,11 +276,7 @@ fn work(shared: &Arc<Shared>) {
             state.searching = false;
         }
         state.idle += 1;
-        let (woken, waited) = shared
-            .wake
-            .wait_timeout(state, POOL_IDLE)
-            .unwrap_or_else(PoisonError::into_inner);
-        state = woken;
+        let waited = shared.wake.wait_for(&mut state, POOL_IDLE);
         state.idle -= 1;
         if waited.timed_out() && state.jobs.is_empty() {
             // A wake-up that was meant for this thread must not be waited for.
@@ -346,7 +343,7 @@ mod tests {
             .map(|number| {
                 let (pool, held) = (pool.clone(), held.clone());
                 let step = move || {
-                    let _ = held.lock().unwrap().recv();
+                    let _ = held.lock().recv();
                     Ok(number)
                 };
                 tokio::spawn(async move { pool.run_content(step).await })

@@ -5,8 +5,10 @@
 use std::cell::OnceCell;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use super::local::{Real, Root, STAGING, Seen, is_staging, join, real_path, split};
 use super::staged::held::Holder;
@@ -217,10 +219,7 @@ impl Asker {
         let view = (self.inner.view)();
         self.inner.fresh(&view)?;
         let revoked = |what: &str| VfsError::Revoked(CloseReason::Revoked(what.to_owned()));
-        let mut known = self
-            .known
-            .as_ref()
-            .map(|known| known.lock().unwrap_or_else(PoisonError::into_inner));
+        let mut known = self.known.as_ref().map(|known| known.lock());
         let access = match known.as_deref() {
             Some(Some(access)) if std::ptr::eq(access.view(), &raw const *view) => access.clone(),
             _ => {
@@ -256,7 +255,7 @@ impl Asker {
     pub(super) fn may_carry(&self, access: &Access, path: &VirtualPath) -> Result<(), VfsError> {
         access
             .may_carry(&self.session.service, path)
-            .map_err(VfsError::NotTaken)
+            .map_err(|error| VfsError::NotTaken(error.to_string()))
     }
 
     /// The same for a spot: for the path asked for, and for the one behind a link too.

@@ -3,7 +3,8 @@
 //! What is decided is left to `access`; what a rate costs in time, to `pace`.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use super::VfsError;
 use super::file::Core;
@@ -116,7 +117,7 @@ impl Core {
             .any(Option::is_some);
         let expires = access.expires_at().map_or(i64::MAX, |at| at.0);
         let judged = access.view().revision.wrapping_add(1);
-        let _noting = right.noting.lock().unwrap_or_else(PoisonError::into_inner);
+        let _noting = right.noting.lock();
         right.max_upload_size.store(max, Ordering::Relaxed);
         right.paced.store(paced, Ordering::Relaxed);
         right.expires.store(expires, Ordering::Relaxed);

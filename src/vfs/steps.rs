@@ -4,9 +4,10 @@
 //! at a time go on. What a request looks like is left to the protocols.
 
 use std::os::fd::OwnedFd;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rustix::fs::{Mode, OFlags};
 
 use super::change::refuse_mounts_at;
@@ -78,7 +79,7 @@ impl Vfs {
         let asker = self.asker(session);
         let result = begin(&asker, new).await;
         if let Err(error) = &result {
-            asker.record(FileVerb::Opened, &new.path, None, 0, Some(error.to_string()));
+            asker.record(FileVerb::OpenFailed, &new.path, None, 0, Some(error));
         }
         result
     }
@@ -256,7 +257,7 @@ fn rewrite(core: &Core, next: &Record) -> Result<(), VfsError> {
     };
     staged.check_ours(&staged.read())?;
     let locked = record::write(staged.folder(), steps.id, next)?;
-    *steps.lock.lock().unwrap_or_else(PoisonError::into_inner) = locked;
+    *steps.lock.lock() = locked;
     Ok(())
 }
 

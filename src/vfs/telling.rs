@@ -5,7 +5,7 @@
 use super::resolve::{Asker, Place};
 use super::{Vfs, VfsError};
 use crate::catalog::Operation;
-use crate::events::{Event, FileOperation, FileVerb};
+use crate::events::{Event, EventOutcome, FileOperation, FileVerb};
 use crate::path::VirtualPath;
 
 /// Writes the event of a change from its result, and passes that on.
@@ -18,6 +18,20 @@ pub(super) fn in_event(
     move |asker: &Asker, result: Result<(), VfsError>| asker.recorded(verb, &path, target.as_ref(), result)
 }
 
+impl From<&VfsError> for EventOutcome {
+    fn from(error: &VfsError) -> Self {
+        match error {
+            VfsError::Denied(_)
+            | VfsError::BeyondToken(_)
+            | VfsError::OutOfMount
+            | VfsError::NotTaken(_)
+            | VfsError::Limit(_)
+            | VfsError::Revoked(_) => Self::Denied(error.to_string()),
+            _ => Self::Error(error.to_string()),
+        }
+    }
+}
+
 impl Asker {
     /// Writes the event of an operation that moves no bytes, and passes its result on.
     pub(super) fn recorded<T>(
@@ -27,8 +41,7 @@ impl Asker {
         target: Option<&VirtualPath>,
         result: Result<T, VfsError>,
     ) -> Result<T, VfsError> {
-        let refused = result.as_ref().err().map(ToString::to_string);
-        self.record(verb, path, target, 0, refused);
+        self.record(verb, path, target, 0, result.as_ref().err());
         result
     }
 
@@ -39,9 +52,9 @@ impl Asker {
         path: &VirtualPath,
         target: Option<&VirtualPath>,
         bytes: u64,
-        refused: Option<String>,
+        error: Option<&VfsError>,
     ) {
-        let done = refused.is_none() && !matches!(verb, FileVerb::UploadAborted | FileVerb::DownloadAborted);
+        let done = error.is_none() && !matches!(verb, FileVerb::UploadAborted | FileVerb::DownloadAborted);
         let event = Event::FileOperation(FileOperation {
             verb,
             account: self.session.account().clone(),
@@ -51,8 +64,8 @@ impl Asker {
             path: path.clone(),
             target: target.cloned(),
             bytes,
-            micros: u64::try_from(self.age().as_micros()).unwrap_or(u64::MAX),
-            refused,
+            duration_us: u64::try_from(self.age().as_micros()).unwrap_or(u64::MAX),
+            outcome: error.map_or(EventOutcome::Success, EventOutcome::from),
         });
         match self.unseen_at(path).filter(|_| done) {
             Some(unseen) => unseen.record(event),

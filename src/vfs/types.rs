@@ -124,83 +124,69 @@ pub struct Space {
 }
 
 /// Why something was not done.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum VfsError {
     /// Nothing has this name.
+    #[error("no such file or folder")]
     NotFound,
     /// Something has this name already.
+    #[error("a file or folder of this name exists")]
     Exists,
     /// The account may not do this here.
+    #[error("the account may not `{}` here", .0.as_str())]
     Denied(Operation),
     /// The token that is used was not made for this, whatever the account may do.
+    #[error("the token was not made to `{}` here; use one with a wider scope", .0.as_str())]
     BeyondToken(Operation),
     /// It is a folder.
+    #[error("it is a folder")]
     IsFolder,
     /// It is no folder.
+    #[error("it is no folder")]
     NotFolder,
     /// The folder is not empty.
+    #[error("the folder is not empty")]
     NotEmpty,
     /// Over a named limit; the text says which.
+    #[error("{0}")]
     Limit(String),
     /// Over a limit on what is under way at one time, which the text names: later the same may go well.
+    #[error("{0}")]
     Busy(String),
     /// The storage has no room, or a quota is used up.
+    #[error("the storage has no room left")]
     Full,
     /// The storage cannot do this, or the request makes no sense there; the text says what.
+    #[error("{0}")]
     Unsupported(String),
     /// The path or link leads out of its mount, or loops.
+    #[error("the path leads out of the folders of this account")]
     OutOfMount,
     /// Source and target lie on different storages.
+    #[error("source and target lie on different storages")]
     CrossesStorages,
     /// A part of the path is no valid name here.
+    #[error("{0}")]
     InvalidName(String),
     /// The session is closed or the credential revoked.
+    #[error("the session has ended: {0}")]
     Revoked(CloseReason),
     /// Files of this name are not carried here; the text says why.
+    #[error("{0}")]
     NotTaken(String),
     /// This node has had no confirmed leader for too long; the text says how long.
+    #[error("{0}")]
     Stale(String),
     /// The upload was taken over by another session.
+    #[error("another session has taken over this upload")]
     TakenOver,
     /// The account's last upload to this name was interrupted after so many bytes: the file is still the one before it.
+    #[error(
+        "the last upload to this name was interrupted after {0} bytes, and this is still the file from before \
+         it; send the new one again as a whole"
+    )]
     Interrupted(u64),
     /// The storage failed; the text is for the log and holds no secret.
+    #[error("{0}")]
     Io(String),
 }
-
-impl std::fmt::Display for VfsError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::NotFound => f.write_str("no such file or folder"),
-            Self::Exists => f.write_str("a file or folder of this name exists"),
-            Self::Denied(operation) => write!(f, "the account may not `{}` here", operation.as_str()),
-            Self::BeyondToken(operation) => write!(
-                f,
-                "the token was not made to `{}` here; use one with a wider scope",
-                operation.as_str()
-            ),
-            Self::IsFolder => f.write_str("it is a folder"),
-            Self::NotFolder => f.write_str("it is no folder"),
-            Self::NotEmpty => f.write_str("the folder is not empty"),
-            Self::Full => f.write_str("the storage has no room left"),
-            Self::OutOfMount => f.write_str("the path leads out of the folders of this account"),
-            Self::CrossesStorages => f.write_str("source and target lie on different storages"),
-            Self::Revoked(reason) => write!(f, "the session has ended: {reason}"),
-            Self::TakenOver => f.write_str("another session has taken over this upload"),
-            Self::Interrupted(bytes) => write!(
-                f,
-                "the last upload to this name was interrupted after {bytes} bytes, and this is still the file from before \
-                 it; send the new one again as a whole"
-            ),
-            Self::Limit(what)
-            | Self::Busy(what)
-            | Self::Unsupported(what)
-            | Self::InvalidName(what)
-            | Self::NotTaken(what)
-            | Self::Stale(what)
-            | Self::Io(what) => f.write_str(what),
-        }
-    }
-}
-
-impl std::error::Error for VfsError {}

@@ -9,6 +9,26 @@ use super::limits::{CERTIFICATE_BYTES_MAX, NAME_BYTES_MAX, NAMES_MAX};
 use super::{der, name, signature};
 use crate::clock::UnixMillis;
 
+/// An invalid DER certificate or revocation list. The message follows a field name.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum X509ParseError {
+    #[error("has {0} bytes, over the limit of {CERTIFICATE_BYTES_MAX} for a certificate")]
+    CertificateTooLarge(usize),
+    #[error("is not a certificate")]
+    NotCertificate,
+    #[error("has bytes after the certificate")]
+    DataAfterCertificate,
+    #[error("has more than {NAMES_MAX} alternative names, or one of over {NAME_BYTES_MAX} bytes")]
+    TooManyNames,
+    #[error("has {0} bytes, over the limit of {max} for a revocation list", max = super::limits::REVOCATION_BYTES_MAX)]
+    CrlTooLarge(usize),
+    #[error("is not a certificate revocation list")]
+    NotCrl,
+    #[error("has bytes after the revocation list")]
+    DataAfterCrl,
+}
+
 /// A certificate in DER. Two are the same if their bytes are.
 #[derive(Clone)]
 pub struct Certificate {
@@ -111,7 +131,7 @@ impl Certificate {
     ///
     /// # Errors
     /// A clause that says what is wrong: `is not a certificate`.
-    pub fn read(der: &[u8]) -> Result<Self, String> {
+    pub fn read(der: &[u8]) -> Result<Self, X509ParseError> {
         let facts = Facts::read(der)?;
         let certificate = Self::kept(der);
         let _ = certificate.facts.set(Some(Arc::new(facts)));
@@ -132,16 +152,13 @@ impl Certificate {
 }
 
 impl Facts {
-    fn read(der: &[u8]) -> Result<Self, String> {
+    fn read(der: &[u8]) -> Result<Self, X509ParseError> {
         if der.len() > CERTIFICATE_BYTES_MAX {
-            return Err(format!(
-                "has {} bytes, over the limit of {CERTIFICATE_BYTES_MAX} for a certificate",
-                der.len()
-            ));
+            return Err(X509ParseError::CertificateTooLarge(der.len()));
         }
-        let (rest, parsed) = X509Certificate::from_der(der).map_err(|_| "is not a certificate".to_owned())?;
+        let (rest, parsed) = X509Certificate::from_der(der).map_err(|_| X509ParseError::NotCertificate)?;
         if !rest.is_empty() {
-            return Err("has bytes after the certificate".to_owned());
+            return Err(X509ParseError::DataAfterCertificate);
         }
         let mut names = Vec::new();
         if let Ok(Some(alternative)) = parsed.subject_alternative_name() {
@@ -150,9 +167,7 @@ impl Facts {
         let (subject, issuer) = (name::show(parsed.subject()), name::show(parsed.issuer()));
         let long = |name: &String| name.len() > NAME_BYTES_MAX;
         if names.len() > NAMES_MAX || names.iter().any(long) || long(&subject) || long(&issuer) {
-            return Err(format!(
-                "has more than {NAMES_MAX} alternative names, or one of over {NAME_BYTES_MAX} bytes"
-            ));
+            return Err(X509ParseError::TooManyNames);
         }
         let (mut for_servers, mut for_clients) = (true, true);
         for extension in parsed.extensions() {

@@ -6,6 +6,16 @@ use super::Certificate;
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 
+/// A failure to link a client certificate to a trust anchor.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum TrustPathError {
+    #[error("the certificate cannot be read")]
+    Unreadable,
+    #[error("the certificate leads to no authority that the service trusts")]
+    UnknownIssuer,
+}
+
 /// A certificate that a client has shown in a handshake, with the way from it to an authority that was trusted then.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClientCertificate {
@@ -44,10 +54,9 @@ impl ClientCertificate {
     pub fn find<'a>(
         shown: &[Certificate],
         anchors: impl Iterator<Item = (&'a Name, &'a Certificate)> + Clone,
-    ) -> Result<Self, String> {
-        let unreadable = || "the certificate cannot be read".to_owned();
-        let first = shown.first().ok_or_else(unreadable)?;
-        let own = first.facts().ok_or_else(unreadable)?;
+    ) -> Result<Self, TrustPathError> {
+        let first = shown.first().ok_or(TrustPathError::Unreadable)?;
+        let own = first.facts().ok_or(TrustPathError::Unreadable)?;
         let mut above: Vec<&Certificate> = shown.iter().skip(1).take(super::limits::CHAIN_MAX).collect();
         above.sort_by_key(|one| one.facts().map(|facts| facts.not_after));
         // What was reached, each with the place of the one that it signed; and the places that are still to be followed.
@@ -55,7 +64,7 @@ impl ClientCertificate {
         let mut open: Vec<usize> = vec![0];
         while let Some(at) = open.pop() {
             let last = reached[at].0;
-            let facts = last.facts().ok_or_else(unreadable)?;
+            let facts = last.facts().ok_or(TrustPathError::Unreadable)?;
             let signed_by = |candidate: &Certificate| {
                 candidate.facts().is_some_and(|signer| {
                     signer.subject_der == facts.issuer_der && super::is_signed_by(last.der(), &signer.spki).is_ok()
@@ -91,7 +100,7 @@ impl ClientCertificate {
                 }
             }
         }
-        Err("the certificate leads to no authority that the service trusts".to_owned())
+        Err(TrustPathError::UnknownIssuer)
     }
 
     /// The fingerprint in hexadecimal.

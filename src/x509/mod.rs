@@ -13,10 +13,10 @@ mod signature;
 #[allow(clippy::unwrap_used, missing_docs)]
 pub mod testing;
 
-pub use certificate::{Certificate, Facts, KeyKind};
-pub use client::ClientCertificate;
+pub use certificate::{Certificate, Facts, KeyKind, X509ParseError};
+pub use client::{ClientCertificate, TrustPathError};
 pub use revocation::{RevocationFacts, RevocationList, is_taken_back};
-pub use signature::{is_signed_by, is_soundly_signed};
+pub use signature::{SignatureError, is_signed_by, is_soundly_signed};
 
 /// SHA-256.
 pub fn sha256(bytes: &[u8]) -> [u8; 32] {
@@ -27,7 +27,7 @@ pub fn sha256(bytes: &[u8]) -> [u8; 32] {
 
 /// Bytes in hexadecimal, as fingerprints and serial numbers are written here: small letters, no colons.
 pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(bytes)
 }
 
 /// A fingerprint (SHA-256) as people write it: hexadecimal, with colons or without, with `SHA256:` before it or not.
@@ -38,14 +38,7 @@ pub fn parse_fingerprint(text: &str) -> Option<[u8; 32]> {
         .filter(|prefix| prefix.eq_ignore_ascii_case("sha256:"))
         .map_or(text, |_| &text[7..]);
     let digits: String = text.chars().filter(|character| *character != ':').collect();
-    if digits.len() != 64 || !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
-        return None;
-    }
-    let mut hash = [0; 32];
-    for (at, byte) in hash.iter_mut().enumerate() {
-        *byte = u8::from_str_radix(digits.get(at * 2..at * 2 + 2)?, 16).ok()?;
-    }
-    Some(hash)
+    hex::FromHex::from_hex(digits).ok()
 }
 
 #[cfg(test)]

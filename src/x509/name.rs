@@ -5,6 +5,22 @@ use x509_parser::x509::X509Name;
 
 use super::der;
 
+/// An invalid subject or alternative name. The message follows a field name.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum X509NameError {
+    #[error("is not a subject such as `CN=alice,O=Example,C=DE`")]
+    NotSubject,
+    #[error("has a part without a type or without a value")]
+    IncompletePart,
+    #[error("must be `KIND:VALUE`, where KIND is one of {}", KINDS.join(", "))]
+    UnknownKind,
+    #[error("has no value, or one with a control character")]
+    InvalidValue,
+    #[error("holds no IP address")]
+    InvalidIpAddress,
+}
+
 /// Attribute types that have a word (RFC 4514, section 3, and what certificates have besides).
 const WORDS: [(&str, &str); 12] = [
     ("2.5.4.3", "CN"),
@@ -71,7 +87,7 @@ fn escape(text: &str) -> String {
 ///
 /// # Errors
 /// A clause that says what is wrong.
-pub fn canonical(text: &str) -> Result<String, String> {
+pub fn canonical(text: &str) -> Result<String, X509NameError> {
     let mut parts = Vec::new();
     let mut begin = 0;
     let mut escaped = false;
@@ -84,9 +100,7 @@ pub fn canonical(text: &str) -> Result<String, String> {
     }
     parts.push(&text[begin..]);
     let part = |part: &&str| {
-        let (kind, value) = part
-            .split_once('=')
-            .ok_or_else(|| "is not a subject such as `CN=alice,O=Example,C=DE`".to_owned())?;
+        let (kind, value) = part.split_once('=').ok_or(X509NameError::NotSubject)?;
         let (kind, value) = (kind.trim(), value.trim_start());
         // A blank at the end that is escaped belongs to the value.
         let trimmed = value.trim_end();
@@ -95,7 +109,7 @@ pub fn canonical(text: &str) -> Result<String, String> {
             _ => trimmed,
         };
         if kind.is_empty() || value.is_empty() {
-            return Err("has a part without a type or without a value".to_owned());
+            return Err(X509NameError::IncompletePart);
         }
         let word = WORDS.iter().find(|(_, word)| word.eq_ignore_ascii_case(kind));
         Ok(format!("{}={value}", word.map_or(kind, |(_, word)| word)))
@@ -143,22 +157,21 @@ fn mail(address: &str) -> String {
 ///
 /// # Errors
 /// A clause that says what is wrong.
-pub fn canonical_alternative(text: &str) -> Result<String, String> {
-    let form = || format!("must be `KIND:VALUE`, where KIND is one of {}", KINDS.join(", "));
-    let (kind, value) = text.trim().split_once(':').ok_or_else(form)?;
+pub fn canonical_alternative(text: &str) -> Result<String, X509NameError> {
+    let (kind, value) = text.trim().split_once(':').ok_or(X509NameError::UnknownKind)?;
     let (kind, value) = (kind.trim().to_ascii_lowercase(), value.trim());
     if value.is_empty() || value.chars().any(char::is_control) {
-        return Err("has no value, or one with a control character".to_owned());
+        return Err(X509NameError::InvalidValue);
     }
     let value = match kind.as_str() {
         "dns" => value.to_ascii_lowercase(),
         "email" => mail(value),
         "uri" | "upn" => value.to_owned(),
         "ip" => {
-            let address: std::net::IpAddr = value.parse().map_err(|_| "holds no IP address".to_owned())?;
+            let address: std::net::IpAddr = value.parse().map_err(|_| X509NameError::InvalidIpAddress)?;
             address.to_string()
         }
-        _ => return Err(form()),
+        _ => return Err(X509NameError::UnknownKind),
     };
     Ok(format!("{kind}:{value}"))
 }

@@ -8,6 +8,7 @@ use x509_parser::prelude::{CertificateRevocationList, FromDer};
 use super::limits::REVOCATION_BYTES_MAX;
 use super::{Facts, der, name};
 use crate::clock::UnixMillis;
+use crate::x509::X509ParseError;
 
 /// A revocation list in DER. Two are the same if their bytes are.
 #[derive(Clone)]
@@ -46,7 +47,7 @@ impl RevocationList {
     ///
     /// # Errors
     /// A clause that says what is wrong: `is not a certificate revocation list`.
-    pub fn read(der: &[u8]) -> Result<Self, String> {
+    pub fn read(der: &[u8]) -> Result<Self, X509ParseError> {
         let facts = RevocationFacts::read(der)?;
         let list = Self::kept(der);
         let _ = list.facts.set(Some(Arc::new(facts)));
@@ -90,17 +91,13 @@ pub fn is_taken_back<'a>(authority: &Facts, mut lists: impl Iterator<Item = &'a 
 }
 
 impl RevocationFacts {
-    fn read(der: &[u8]) -> Result<Self, String> {
+    fn read(der: &[u8]) -> Result<Self, X509ParseError> {
         if der.len() > REVOCATION_BYTES_MAX {
-            return Err(format!(
-                "has {} bytes, over the limit of {REVOCATION_BYTES_MAX} for a revocation list",
-                der.len()
-            ));
+            return Err(X509ParseError::CrlTooLarge(der.len()));
         }
-        let (rest, parsed) =
-            CertificateRevocationList::from_der(der).map_err(|_| "is not a certificate revocation list".to_owned())?;
+        let (rest, parsed) = CertificateRevocationList::from_der(der).map_err(|_| X509ParseError::NotCrl)?;
         if !rest.is_empty() {
-            return Err("has bytes after the revocation list".to_owned());
+            return Err(X509ParseError::DataAfterCrl);
         }
         let moment = |time: x509_parser::time::ASN1Time| UnixMillis(time.timestamp().saturating_mul(1000));
         let serials = parsed

@@ -5,9 +5,19 @@ use rustls_pki_types::SignatureVerificationAlgorithm;
 
 use super::der::{self, SEQUENCE};
 
-const BROKEN: &str = "is cut or broken";
-const WEAK: &str = "is signed with an algorithm that is too weak or not known; sign with SHA-256 or better and RSA, \
-    ECDSA or Ed25519";
+/// An unacceptable signature on a certificate or revocation list. The message follows a field name.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum SignatureError {
+    #[error("is cut or broken")]
+    Malformed,
+    #[error(
+        "is signed with an algorithm that is too weak or not known; sign with SHA-256 or better and RSA, ECDSA or Ed25519"
+    )]
+    WeakAlgorithm,
+    #[error("is not signed by that key")]
+    WrongKey,
+}
 
 /// What was signed, by which algorithm, and the signature.
 struct Signed<'a> {
@@ -43,9 +53,9 @@ impl<'a> Signed<'a> {
 ///
 /// # Errors
 /// A clause: `is signed with an algorithm that ...`.
-pub fn is_soundly_signed(signed: &[u8]) -> Result<(), String> {
-    let signed = Signed::read(signed).ok_or(BROKEN)?;
-    signed.ways().next().map(|_| ()).ok_or_else(|| WEAK.to_owned())
+pub fn is_soundly_signed(signed: &[u8]) -> Result<(), SignatureError> {
+    let signed = Signed::read(signed).ok_or(SignatureError::Malformed)?;
+    signed.ways().next().map(|_| ()).ok_or(SignatureError::WeakAlgorithm)
 }
 
 /// Whether `signed` (a certificate or a revocation list in DER) bears a signature by the key `spki`
@@ -53,17 +63,15 @@ pub fn is_soundly_signed(signed: &[u8]) -> Result<(), String> {
 ///
 /// # Errors
 /// A clause: `is signed with an algorithm that ...`, `is not signed by ...`.
-pub fn is_signed_by(signed: &[u8], spki: &[u8]) -> Result<(), String> {
+pub fn is_signed_by(signed: &[u8], spki: &[u8]) -> Result<(), SignatureError> {
     is_soundly_signed(signed)?;
-    let signed = Signed::read(signed).ok_or(BROKEN)?;
-    let (key_algorithm, key) = public_key(spki).ok_or(BROKEN)?;
+    let signed = Signed::read(signed).ok_or(SignatureError::Malformed)?;
+    let (key_algorithm, key) = public_key(spki).ok_or(SignatureError::Malformed)?;
     let holds = signed
         .ways()
         .filter(|way| way.public_key_alg_id().as_ref() == key_algorithm)
         .any(|way| way.verify_signature(key, signed.message, signed.signature).is_ok());
-    holds
-        .then_some(())
-        .ok_or_else(|| "is not signed by that key".to_owned())
+    holds.then_some(()).ok_or(SignatureError::WrongKey)
 }
 
 /// The algorithm (the contents of its SEQUENCE) and the key itself.

@@ -24,7 +24,7 @@ fn facts(certificate: &Certificate) -> &Facts {
 fn a_subject_has_one_spelling_however_it_is_written() {
     let check = |text: &str, expected: Result<&str, &str>| match (name::canonical(text), expected) {
         (Ok(found), Ok(expected)) => assert_eq!(found, expected, "{text}"),
-        (Err(reason), Err(word)) => assert!(reason.contains(word), "{text}: {reason}"),
+        (Err(reason), Err(word)) => assert!(reason.to_string().contains(word), "{text}: {reason}"),
         (found, _) => panic!("{text}: {found:?}"),
     };
     check("CN=alice", Ok("CN=alice"));
@@ -204,9 +204,14 @@ fn what_is_no_certificate_and_no_list_is_refused() {
         (list.der().to_vec(), "is not a certificate"),
     ] {
         let reason = Certificate::read(&bytes).unwrap_err();
-        assert!(reason.contains(word), "{reason}");
+        assert!(reason.to_string().contains(word), "{reason}");
     }
-    assert!(Certificate::read(many.der()).unwrap_err().contains("alternative names"));
+    assert!(
+        Certificate::read(many.der())
+            .unwrap_err()
+            .to_string()
+            .contains("alternative names")
+    );
     for (bytes, word) in [
         (Vec::new(), "is not a certificate revocation list"),
         (certificate.der().to_vec(), "is not a certificate revocation list"),
@@ -218,7 +223,7 @@ fn what_is_no_certificate_and_no_list_is_refused() {
         (vec![0x30; limits::REVOCATION_BYTES_MAX + 1], "over the limit"),
     ] {
         let reason = RevocationList::read(&bytes).unwrap_err();
-        assert!(reason.contains(word), "{reason}");
+        assert!(reason.to_string().contains(word), "{reason}");
     }
     // What is kept unread and cannot be read says nothing, and revokes everything.
     assert!(Certificate::kept(b"x").facts().is_none());
@@ -295,14 +300,14 @@ fn a_signature_holds_by_its_own_key_over_its_own_bytes_and_a_sound_algorithm() {
     ] {
         match (is_signed_by(signed, &key), expected) {
             (Ok(()), Ok(())) => {}
-            (Err(reason), Err(word)) => assert!(reason.contains(word), "{reason}"),
+            (Err(reason), Err(word)) => assert!(reason.to_string().contains(word), "{reason}"),
             (found, _) => panic!("{found:?}, expected {expected:?}"),
         }
     }
 }
 
 /// What is found of these certificates with these authorities, by name.
-fn found(shown: &[Certificate], anchors: &[(&str, Certificate)]) -> Result<ClientCertificate, String> {
+fn found(shown: &[Certificate], anchors: &[(&str, Certificate)]) -> Result<ClientCertificate, TrustPathError> {
     let names: Vec<Name> = anchors.iter().map(|(name, _)| Name::parse(name).unwrap()).collect();
     let anchors = names.iter().zip(anchors.iter().map(|(_, anchor)| anchor));
     ClientCertificate::find(shown, anchors)
@@ -380,7 +385,7 @@ fn a_certificate_that_leads_to_no_authority_is_refused() {
     let no_way = "leads to no authority";
     let refused = |shown: &[Certificate], anchors: &[(&str, Certificate)], word: &str| {
         let reason = found(shown, anchors).unwrap_err();
-        assert!(reason.contains(word), "{reason}");
+        assert!(reason.to_string().contains(word), "{reason}");
     };
     refused(&[], &trusted, "cannot be read");
     refused(&[Certificate::kept(b"x")], &trusted, "cannot be read");

@@ -42,7 +42,7 @@ fn five_hundred_stalled_clients_take_bounded_memory_and_leave_no_trace() {
     let mut signed_in = login.talk("idle.py", json!({}));
     signed_in.expect("started");
     let before = memory(cluster, 1);
-    let no_place = "argosy_listener_refused_total{service=\"sftp\",reason=\"unauthenticated\"}";
+    let no_place = "argosy_listener_refused_total{reason=\"unauthenticated\",service=\"sftp\"}";
     let refused = metric(cluster, 1, no_place);
     let mut held = Vec::new();
     for _ in 0..25 {

@@ -32,10 +32,10 @@ pub struct Broken {
 
 impl Broken {
     /// Without operations.
-    pub fn new(invariant: &'static str, what: String) -> Self {
+    pub fn new(invariant: &'static str, what: impl ToString) -> Self {
         Self {
             invariant,
-            what,
+            what: what.to_string(),
             operations: Vec::new(),
         }
     }

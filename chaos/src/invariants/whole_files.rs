@@ -1,5 +1,7 @@
 //! Whole files (promise 6): an acknowledged upload is there, complete; no name ever shows half a file.
 
+use argosy_cluster::sim::HarnessError;
+
 use super::Broken;
 
 /// The promise.
@@ -16,7 +18,7 @@ pub struct Stands {
     /// The number of the last content that was tried.
     pub tried: u64,
     /// The number of the content that stands there, or why it is no whole file; `None`: nothing stands there.
-    pub found: Option<Result<u64, String>>,
+    pub found: Option<Result<u64, HarnessError>>,
 }
 
 /// `torn` is what was seen of half files during the run.
@@ -27,7 +29,7 @@ pub fn check(torn: &[String], stands: &[Stands]) -> Vec<Broken> {
         .collect();
     for name in stands {
         let what = match &name.found {
-            Some(Err(wrong)) => wrong.clone(),
+            Some(Err(wrong)) => wrong.to_string(),
             None if name.acknowledged > 0 => format!("content {} was acknowledged and is gone", name.acknowledged),
             Some(Ok(found)) if *found < name.acknowledged => {
                 format!(
@@ -62,7 +64,7 @@ mod tests {
             (4, None, Some("content 4 was acknowledged and is gone")),
             (4, Some(Ok(3)), Some("content 3 stands there, 4 was acknowledged later")),
             (4, Some(Ok(6)), Some("content 6 was never sent there")),
-            (4, Some(Err("torn".to_owned())), Some("torn")),
+            (4, Some(Err("torn".into())), Some("torn")),
         ] {
             let stands = Stands {
                 name: "a".to_owned(),

@@ -4,6 +4,8 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use argosy_cluster::harness_error;
+use argosy_cluster::sim::HarnessError;
 use serde_json::Value;
 
 pub use super::exchange::NoAnswer;
@@ -31,7 +33,7 @@ impl Api {
     ///
     /// # Errors
     /// A file that cannot be used.
-    pub fn new(address: SocketAddr, ca: &Path, token: &str) -> Result<Self, String> {
+    pub fn new(address: SocketAddr, ca: &Path, token: &str) -> Result<Self, HarnessError> {
         Ok(Self {
             server: Server {
                 address,
@@ -72,13 +74,11 @@ impl Api {
     ///
     /// # Errors
     /// No answer, or another than 200.
-    pub fn get(&self, path: &str, within: Duration) -> Result<Value, String> {
-        let answer = self
-            .ask("GET", path, &[], None, within)
-            .map_err(|error| error.to_string())?;
+    pub fn get(&self, path: &str, within: Duration) -> Result<Value, HarnessError> {
+        let answer = self.ask("GET", path, &[], None, within).map_err(HarnessError::new)?;
         match answer.status {
             200 => Ok(answer.body),
-            status => Err(format!("GET {path}: {status} {}", answer.body)),
+            status => Err(harness_error!("GET {path}: {status} {}", answer.body)),
         }
     }
 }

@@ -6,7 +6,9 @@
 
 use std::path::{Path, PathBuf};
 
+use argosy_cluster::harness_error;
 use argosy_cluster::sim::Dice;
+use argosy_cluster::sim::HarnessError;
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;
@@ -19,15 +21,15 @@ const SERVICE: &str = "/api/v1/services/sftp";
 ///
 /// # Errors
 /// It is still a member.
-pub fn remove(cluster: &Cluster, at: usize, through: usize) -> Result<(), String> {
+pub fn remove(cluster: &Cluster, at: usize, through: usize) -> Result<(), HarnessError> {
     let data = cluster.nodes[through].data.display().to_string();
     let name = cluster.nodes[at].name.clone();
-    let mut last = String::new();
+    let mut last = HarnessError::default();
     for _ in 0..REMOVAL_TRIES_MAX {
         match cluster.plain(through, &["node", "remove", &name, "--data", &data], "") {
             Ok(_) => return Ok(()),
             // The first one was made after all.
-            Err(error) if !last.is_empty() && error.contains("no node is") => return Ok(()),
+            Err(error) if last != HarnessError::default() && error.contains("no node is") => return Ok(()),
             Err(error) => last = error,
         }
     }
@@ -38,10 +40,10 @@ pub fn remove(cluster: &Cluster, at: usize, through: usize) -> Result<(), String
 ///
 /// # Errors
 /// It does not become a voter.
-pub fn join_anew(cluster: &Cluster, at: usize, through: usize) -> Result<(), String> {
+pub fn join_anew(cluster: &Cluster, at: usize, through: usize) -> Result<(), HarnessError> {
     let node = &cluster.nodes[at];
     node.kill();
-    std::fs::remove_dir_all(&node.data).map_err(|error| format!("{}: {error}", node.data.display()))?;
+    std::fs::remove_dir_all(&node.data).map_err(|error| harness_error!("{}: {error}", node.data.display()))?;
     cluster.join(at, through)?;
     cluster.wait_voters(through, cluster.nodes.len())
 }
@@ -59,7 +61,7 @@ impl HostKeys {
     ///
     /// # Errors
     /// A change that was not made, or `ssh-keygen` failed.
-    pub fn show_new(cluster: &Cluster, at: usize, dice: &mut Dice) -> Result<Self, String> {
+    pub fn show_new(cluster: &Cluster, at: usize, dice: &mut Dice) -> Result<Self, HarnessError> {
         let new = format!("key-{:08x}", dice.roll() >> 32);
         let path = format!("/api/v1/host-keys/{new}");
         let algorithm = *dice.pick(&["ed25519", "ecdsa-nistp256"]).unwrap_or(&"ed25519");
@@ -82,7 +84,7 @@ impl HostKeys {
     ///
     /// # Errors
     /// A change that was not made.
-    pub fn forget_old(&self, cluster: &Cluster) -> Result<(), String> {
+    pub fn forget_old(&self, cluster: &Cluster) -> Result<(), HarnessError> {
         let service = cluster.api(self.at)?.get(SERVICE, CHANGE_MAX)?;
         self.show(cluster, service["spec"].clone(), vec![json!(self.new)])?;
         for old in self.old.iter().filter_map(Value::as_str) {
@@ -91,7 +93,7 @@ impl HostKeys {
         Ok(())
     }
 
-    fn show(&self, cluster: &Cluster, mut service: Value, keys: Vec<Value>) -> Result<(), String> {
+    fn show(&self, cluster: &Cluster, mut service: Value, keys: Vec<Value>) -> Result<(), HarnessError> {
         service["host_keys"] = keys.into();
         let path = format!("{SERVICE}?wait=enforced");
         let body = json!({ "spec": service });
@@ -100,8 +102,8 @@ impl HostKeys {
 }
 
 /// A host certificate for a public key, from an authority of the run's own.
-fn certificate(folder: &Path, name: &str, public: &str) -> Result<String, String> {
-    let told = |path: &Path, error: std::io::Error| format!("{}: {error}", path.display());
+fn certificate(folder: &Path, name: &str, public: &str) -> Result<String, HarnessError> {
+    let told = |path: &Path, error: std::io::Error| harness_error!("{}: {error}", path.display());
     let shown = |path: &Path| path.display().to_string();
     let authority = folder.join("host-authority");
     if !authority.exists() {

@@ -8,6 +8,9 @@ use std::time::{Duration, Instant};
 
 use super::limits::{CLOCK_SEEN_MAX, PROBE_EVERY};
 
+use argosy_cluster::harness_error;
+use argosy_cluster::sim::HarnessError;
+
 /// The clocks of all nodes of a run.
 pub struct Clocks {
     library: PathBuf,
@@ -19,7 +22,7 @@ impl Clocks {
     ///
     /// # Errors
     /// libfaketime is not there: without it every clock would stay right.
-    pub fn new(folder: &Path) -> Result<Self, String> {
+    pub fn new(folder: &Path) -> Result<Self, HarnessError> {
         let places = [
             format!("/usr/lib/{}-linux-gnu/faketime", std::env::consts::ARCH),
             "/usr/lib64/faketime".to_owned(),
@@ -30,7 +33,7 @@ impl Clocks {
         let found = libraries.into_iter().find(|library| library.exists());
         Ok(Self {
             library: found
-                .ok_or_else(|| format!("there is no libfaketimeMT.so.1 in {places:?}: install libfaketime"))?,
+                .ok_or_else(|| harness_error!("there is no libfaketimeMT.so.1 in {places:?}: install libfaketime"))?,
             folder: folder.to_owned(),
         })
     }
@@ -54,12 +57,12 @@ impl Clocks {
     ///
     /// # Errors
     /// What the system said.
-    pub fn set(&self, node: &str, seconds: i64) -> Result<(), String> {
+    pub fn set(&self, node: &str, seconds: i64) -> Result<(), HarnessError> {
         let (file, new) = (self.file(node), self.folder.join(format!("{node}.clock.new")));
         // Never half a number.
         std::fs::write(&new, format!("{seconds:+}\n"))
             .and_then(|()| std::fs::rename(&new, &file))
-            .map_err(|error| format!("{}: {error}", file.display()))
+            .map_err(|error| harness_error!("{}: {error}", file.display()))
     }
 }
 
@@ -67,7 +70,7 @@ impl Clocks {
 ///
 /// # Errors
 /// It does not: what the run would show then says nothing about clocks.
-pub fn wait_seen(data: &Path, seconds: i64) -> Result<(), String> {
+pub fn wait_seen(data: &Path, seconds: i64) -> Result<(), HarnessError> {
     let until = Instant::now() + CLOCK_SEEN_MAX;
     loop {
         let seen = off(data);
@@ -75,7 +78,7 @@ pub fn wait_seen(data: &Path, seconds: i64) -> Result<(), String> {
             return Ok(());
         }
         if Instant::now() > until {
-            return Err(format!(
+            return Err(harness_error!(
                 "the clock of {} was set off by {seconds} s, and its journal is off by {seen:?} s",
                 data.display()
             ));

@@ -5,9 +5,11 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ExitStatus, Stdio};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use argosy_cluster::harness_error;
+use argosy_cluster::sim::HarnessError;
+use parking_lot::{Mutex, MutexGuard};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
@@ -30,7 +32,7 @@ const CERTIFICATE: &str = "files";
 ///
 /// # Errors
 /// What `ssh-keygen` said.
-pub fn make_key(file: &Path) -> Result<(), String> {
+pub fn make_key(file: &Path) -> Result<(), HarnessError> {
     let file = file.display().to_string();
     let words = [
         "ssh-keygen",
@@ -95,7 +97,7 @@ pub struct Plan<'a> {
 
 impl Node {
     fn process(&self) -> MutexGuard<'_, Option<Child>> {
-        self.process.lock().unwrap_or_else(PoisonError::into_inner)
+        self.process.lock()
     }
 
     /// Its process id, while it runs.
@@ -141,7 +143,7 @@ impl Node {
     ///
     /// # Errors
     /// It did not come, and the node was killed.
-    pub fn stop(&self) -> Result<(), String> {
+    pub fn stop(&self) -> Result<(), HarnessError> {
         self.signal(Signal::TERM);
         let until = Instant::now() + STOP_MAX;
         while !self.has_ended() && Instant::now() < until {
@@ -149,7 +151,7 @@ impl Node {
         }
         let ended = self.has_ended();
         self.kill();
-        let told = || format!("{} does not stop at SIGTERM", self.name);
+        let told = || harness_error!("{} does not stop at SIGTERM", self.name);
         ended.then_some(()).ok_or_else(told)
     }
 }
@@ -164,7 +166,7 @@ impl Cluster {
     ///
     /// # Errors
     /// The step that failed.
-    pub fn start(plan: &Plan<'_>) -> Result<Self, String> {
+    pub fn start(plan: &Plan<'_>) -> Result<Self, HarnessError> {
         let folder = plan.folder;
         let mut cluster = Self {
             net: Net::new(plan.loopback)?,
@@ -176,7 +178,7 @@ impl Cluster {
             token: String::new(),
         };
         let root = folder.join("files");
-        std::fs::create_dir_all(&root).map_err(|error| format!("{}: {error}", folder.display()))?;
+        std::fs::create_dir_all(&root).map_err(|error| harness_error!("{}: {error}", folder.display()))?;
         // Mounted before any node starts: what is mounted later is not seen in a namespace that is there already.
         if plan.disks {
             cluster.disks.push(Disk::new(&root, STORAGE_DISK_BYTES)?);
@@ -205,7 +207,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    fn add_node(&mut self, at: usize, disk: bool) -> Result<(), String> {
+    fn add_node(&mut self, at: usize, disk: bool) -> Result<(), HarnessError> {
         self.net.add(at)?;
         let name = format!("n{}", at + 1);
         let place = self.folder.join(&name);
@@ -228,7 +230,7 @@ impl Cluster {
             self.token = token.ok_or("`argosy init` printed no token")?.trim().to_owned();
             // A node that is removed loses its own copy.
             std::fs::copy(self.nodes[0].data.join("cluster/ca.crt"), self.authority())
-                .map_err(|error| format!("{}: {error}", self.authority().display()))?;
+                .map_err(|error| harness_error!("{}: {error}", self.authority().display()))?;
             return self.serve(at);
         }
         self.join(at, 0)?;
@@ -239,7 +241,7 @@ impl Cluster {
     ///
     /// # Errors
     /// The step that failed.
-    pub fn join(&self, at: usize, through: usize) -> Result<(), String> {
+    pub fn join(&self, at: usize, through: usize) -> Result<(), HarnessError> {
         let data = self.nodes[through].data.display().to_string();
         let said = self.plain(through, &["join-token", "create", "--data", &data], "")?;
         let token = last_word(&said).ok_or("no join token was printed")?;
@@ -247,7 +249,7 @@ impl Cluster {
         self.serve(at)
     }
 
-    fn serve(&self, at: usize) -> Result<(), String> {
+    fn serve(&self, at: usize) -> Result<(), HarnessError> {
         self.spawn(at, &[])?;
         self.wait_ready(at)
     }
@@ -257,7 +259,7 @@ impl Cluster {
     }
 
     /// `argosy init` or `join` with all that says where the node lives.
-    fn command(&self, at: usize, verb: &str, more: &[&str], input: &str) -> Result<String, String> {
+    fn command(&self, at: usize, verb: &str, more: &[&str], input: &str) -> Result<String, HarnessError> {
         let (node, address) = (&self.nodes[at], self.net.address(at));
         let (data, peer) = (node.data.display().to_string(), self.net.peer(at).to_string());
         let (admin, address) = (format!("{address}:{ADMIN_PORT}"), address.to_string());
@@ -281,8 +283,8 @@ impl Cluster {
     ///
     /// # Errors
     /// What it said, if it failed.
-    pub fn plain(&self, at: usize, words: &[&str], input: &str) -> Result<String, String> {
-        let told = |error: std::io::Error| format!("argosy {words:?}: {error}");
+    pub fn plain(&self, at: usize, words: &[&str], input: &str) -> Result<String, HarnessError> {
+        let told = |error: std::io::Error| harness_error!("argosy {words:?}: {error}");
         let mut child = self
             .net
             .inside(at)
@@ -299,7 +301,10 @@ impl Cluster {
         let done = child.wait_with_output().map_err(told)?;
         match done.status.success() {
             true => Ok(String::from_utf8_lossy(&done.stdout).into_owned()),
-            false => Err(format!("argosy {words:?}: {}", String::from_utf8_lossy(&done.stderr))),
+            false => Err(harness_error!(
+                "argosy {words:?}: {}",
+                String::from_utf8_lossy(&done.stderr)
+            )),
         }
     }
 
@@ -307,9 +312,9 @@ impl Cluster {
     ///
     /// # Errors
     /// What the system said.
-    pub fn spawn(&self, at: usize, round: &[&str]) -> Result<(), String> {
+    pub fn spawn(&self, at: usize, round: &[&str]) -> Result<(), HarnessError> {
         let node = &self.nodes[at];
-        let told = |error: std::io::Error| format!("cannot start {}: {error}", node.name);
+        let told = |error: std::io::Error| harness_error!("cannot start {}: {error}", node.name);
         let out = File::options()
             .create(true)
             .append(true)
@@ -339,7 +344,7 @@ impl Cluster {
     ///
     /// # Errors
     /// It has no authority yet.
-    pub fn api(&self, at: usize) -> Result<Api, String> {
+    pub fn api(&self, at: usize) -> Result<Api, HarnessError> {
         let address = (self.net.address(at), ADMIN_PORT).into();
         Api::new(address, &self.authority(), &self.token)
     }
@@ -348,7 +353,7 @@ impl Cluster {
     ///
     /// # Errors
     /// It does not, in time.
-    pub fn wait_ready(&self, at: usize) -> Result<(), String> {
+    pub fn wait_ready(&self, at: usize) -> Result<(), HarnessError> {
         self.eventually(&format!("{} is ready", self.nodes[at].name), || {
             self.api(at)?.get("/health/ready", ANSWER_MAX).map(drop)
         })
@@ -358,23 +363,23 @@ impl Cluster {
     ///
     /// # Errors
     /// It does not, in time.
-    pub fn wait_voters(&self, at: usize, count: usize) -> Result<(), String> {
+    pub fn wait_voters(&self, at: usize, count: usize) -> Result<(), HarnessError> {
         self.eventually(&format!("{count} voters"), || {
             let status = self.status(at).ok_or("no status")?;
             let text = status.to_string();
             match text.matches("\"voter\":true").count() == count {
                 true => Ok(()),
-                false => Err(text),
+                false => Err(text.into()),
             }
         })
     }
 
-    fn eventually(&self, what: &str, mut done: impl FnMut() -> Result<(), String>) -> Result<(), String> {
+    fn eventually(&self, what: &str, mut done: impl FnMut() -> Result<(), HarnessError>) -> Result<(), HarnessError> {
         let until = Instant::now() + START_MAX;
         loop {
             match done() {
                 Ok(()) => return Ok(()),
-                Err(error) if Instant::now() > until => return Err(format!("{what}: not in time: {error}")),
+                Err(error) if Instant::now() > until => return Err(harness_error!("{what}: not in time: {error}")),
                 Err(_) => std::thread::sleep(Duration::from_millis(50)),
             }
         }
@@ -389,7 +394,7 @@ impl Cluster {
     ///
     /// # Errors
     /// It was not made.
-    pub fn put(&self, path: &str, spec: &Value) -> Result<Value, String> {
+    pub fn put(&self, path: &str, spec: &Value) -> Result<Value, HarnessError> {
         self.change(0, "PUT", path, Some(&json!({ "spec": spec })))
     }
 
@@ -397,7 +402,7 @@ impl Cluster {
     ///
     /// # Errors
     /// It was not made, or it is not known whether it was.
-    pub fn change(&self, at: usize, method: &str, path: &str, body: Option<&Value>) -> Result<Value, String> {
+    pub fn change(&self, at: usize, method: &str, path: &str, body: Option<&Value>) -> Result<Value, HarnessError> {
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         let id = format!("{:032x}", now.unwrap_or_default().as_nanos());
         let until = Instant::now() + CHANGE_MAX;
@@ -409,14 +414,14 @@ impl Cluster {
                 Ok(answer) => {
                     let told = format!("{method} {path} at n{}: {} {}", at + 1, answer.status, answer.body);
                     if ![503, 504].contains(&answer.status) {
-                        return Err(told);
+                        return Err(told.into());
                     }
                     told
                 }
                 Err(error) => format!("{method} {path} at n{}: {error}", at + 1),
             };
             if Instant::now() > until {
-                return Err(reason);
+                return Err(reason.into());
             }
             std::thread::sleep(WATCH_EVERY);
         }
@@ -431,7 +436,7 @@ impl Cluster {
     ///
     /// # Errors
     /// It was not made.
-    pub fn new_certificate(&self, at: usize) -> Result<(), String> {
+    pub fn new_certificate(&self, at: usize) -> Result<(), HarnessError> {
         let spec = json!({"self_signed": {"names": ["files.example.org"], "days": 30}});
         let path = format!("/api/v1/certificates/{CERTIFICATE}?wait=enforced");
         self.change(at, "PUT", &path, Some(&json!({ "spec": spec }))).map(drop)
@@ -441,9 +446,10 @@ impl Cluster {
     ///
     /// # Errors
     /// It was not made.
-    pub fn account(&self, name: &str) -> Result<(), String> {
+    pub fn account(&self, name: &str) -> Result<(), HarnessError> {
         let public = self.key_file().with_extension("pub");
-        let public = std::fs::read_to_string(&public).map_err(|error| format!("{}: {error}", public.display()))?;
+        let public =
+            std::fs::read_to_string(&public).map_err(|error| harness_error!("{}: {error}", public.display()))?;
         let spec = json!({
             "enabled": true,
             "password": PASSWORD,

@@ -5,6 +5,8 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
+use argosy_cluster::harness_error;
+use argosy_cluster::sim::HarnessError;
 use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 
@@ -24,8 +26,8 @@ impl Disk {
     ///
     /// # Errors
     /// Without root, or without loop devices.
-    pub fn new(mount: &Path, bytes: u64) -> Result<Self, String> {
-        let told = |error: std::io::Error| format!("{}: {error}", mount.display());
+    pub fn new(mount: &Path, bytes: u64) -> Result<Self, HarnessError> {
+        let told = |error: std::io::Error| harness_error!("{}: {error}", mount.display());
         std::fs::create_dir_all(mount).map_err(told)?;
         let image = mount.with_extension("image");
         File::create(&image)
@@ -44,8 +46,8 @@ impl Disk {
     ///
     /// # Errors
     /// What the system said.
-    pub fn fill(&self) -> Result<(), String> {
-        let told = |error: std::io::Error| format!("cannot fill {}: {error}", self.mount.display());
+    pub fn fill(&self) -> Result<(), HarnessError> {
+        let told = |error: std::io::Error| harness_error!("cannot fill {}: {error}", self.mount.display());
         let filler = File::create(self.mount.join(FILLER)).map_err(told)?;
         let mut size = rustix::fs::statvfs(&self.mount)
             .map_err(|error| told(error.into()))?
@@ -75,7 +77,7 @@ impl Disk {
     ///
     /// # Errors
     /// What the system said.
-    pub fn freeze(&self) -> Result<(), String> {
+    pub fn freeze(&self) -> Result<(), HarnessError> {
         run(&["fsfreeze", "--freeze", &self.mount.display().to_string()]).map(drop)
     }
 
@@ -83,7 +85,7 @@ impl Disk {
     ///
     /// # Errors
     /// What the system said.
-    pub fn thaw(&self) -> Result<(), String> {
+    pub fn thaw(&self) -> Result<(), HarnessError> {
         thaw(&self.mount.display().to_string())
     }
 
@@ -91,10 +93,10 @@ impl Disk {
     ///
     /// # Errors
     /// What the system said.
-    pub fn free(&self) -> Result<(), String> {
+    pub fn free(&self) -> Result<(), HarnessError> {
         match std::fs::remove_file(self.mount.join(FILLER)) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                Err(format!("cannot make room in {}: {error}", self.mount.display()))
+                Err(harness_error!("cannot make room in {}: {error}", self.mount.display()))
             }
             _ => Ok(()),
         }
@@ -111,7 +113,7 @@ impl Drop for Disk {
     }
 }
 
-fn thaw(mount: &str) -> Result<(), String> {
+fn thaw(mount: &str) -> Result<(), HarnessError> {
     run(&["fsfreeze", "--unfreeze", mount]).map(drop)
 }
 

@@ -9,6 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_cluster::sim::HarnessError;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 
@@ -66,7 +67,7 @@ impl std::fmt::Display for NoAnswer {
 ///
 /// # Errors
 /// A file that cannot be used.
-pub fn trusting(ca: &Path) -> Result<Arc<rustls::ClientConfig>, String> {
+pub fn trusting(ca: &Path) -> Result<Arc<rustls::ClientConfig>, HarnessError> {
     let told = |error: &dyn std::fmt::Display| format!("{}: {error}", ca.display());
     let mut roots = rustls::RootCertStore::empty();
     for certificate in CertificateDer::pem_file_iter(ca).map_err(|error| told(&error))? {
@@ -110,7 +111,7 @@ pub fn exchange(
         head += &format!("content-length: {}\r\n", body.len());
     }
     head += "\r\n";
-    let mut stream = connect(server).map_err(NoAnswer::NotSent)?;
+    let mut stream = connect(server).map_err(|error| NoAnswer::NotSent(error.to_string()))?;
     let sent = stream.write_all(head.as_bytes()).and_then(|()| stream.write_all(body));
     // A server may answer a body that it refuses before it has read all of it.
     let mut raw = Vec::new();
@@ -124,14 +125,14 @@ pub fn exchange(
     }
 }
 
-fn connect(server: &Server) -> Result<rustls::StreamOwned<rustls::ClientConnection, TcpStream>, String> {
+fn connect(server: &Server) -> Result<rustls::StreamOwned<rustls::ClientConnection, TcpStream>, HarnessError> {
     let told = |what: &'static str| move |error: std::io::Error| format!("{what}: {error}");
     let socket = TcpStream::connect_timeout(&server.address, server.connect_max.min(server.within));
     let socket = socket.map_err(told("connecting"))?;
     socket.set_read_timeout(Some(server.within)).map_err(told("setting"))?;
     socket.set_write_timeout(Some(server.within)).map_err(told("setting"))?;
     let name = ServerName::IpAddress(server.address.ip().into());
-    let connection = rustls::ClientConnection::new(server.tls.clone(), name).map_err(|error| error.to_string())?;
+    let connection = rustls::ClientConnection::new(server.tls.clone(), name).map_err(HarnessError::new)?;
     let mut stream = rustls::StreamOwned::new(connection, socket);
     while stream.conn.is_handshaking() {
         let step = stream.conn.complete_io(&mut stream.sock);

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use super::cluster::{Cluster, Node};
 use super::limits::{OTHERS_MAX, OTHERS_SECONDS, STALL_MAX, WATCH_EVERY};
@@ -66,7 +67,7 @@ pub fn feel(cluster: &Cluster, over: &AtomicBool, machine: &Mutex<Machine>) {
     while !over.load(Ordering::Relaxed) {
         let begun = Instant::now();
         std::thread::sleep(Duration::from_millis(10));
-        let mut machine = machine.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut machine = machine.lock();
         machine.stalled = begun.elapsed().max(machine.stalled);
         if sampled.elapsed() >= Duration::from_secs(1) {
             sampled = Instant::now();
@@ -105,15 +106,14 @@ fn ticks_of(stat: &str) -> u64 {
 /// The oracle's eye on the nodes; `pauses`: the run itself stops some.
 pub fn watch(cluster: &Cluster, desk: &Desk, pauses: bool, watched: &Mutex<Watched>) {
     while !desk.is_over() {
-        let begun = watched.lock();
-        begun.unwrap_or_else(PoisonError::into_inner).leaders.begin_round();
+        watched.lock().leaders.begin_round();
         for (at, node) in cluster.nodes.iter().enumerate() {
             if !pauses && node.is_stopped() {
-                let mut watched = watched.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut watched = watched.lock();
                 watched.stopped.entry(node.name.clone()).or_insert(desk.begun.elapsed());
             }
             let Some(status) = cluster.status(at) else { continue };
-            let mut watched = watched.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut watched = watched.lock();
             let watched = &mut *watched;
             if status["role"] == "leader" {
                 let term = status["term"].as_u64().unwrap_or(0);

@@ -5,10 +5,13 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_cluster::harness_error;
 use argosy_cluster::sim::Dice;
+use argosy_cluster::sim::HarnessError;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::cluster::ACCOUNT;
 use super::limits::{FILE_BYTES_MAX, LOOKED_AT_MAX, SAID_MAX};
@@ -104,7 +107,7 @@ impl Shown {
     }
 
     /// An upload of content `number` to `name` has ended.
-    pub fn put(&mut self, name: &str, number: u64, by: By, done: &Result<(), String>) {
+    pub fn put(&mut self, name: &str, number: u64, by: By, done: &Result<(), HarnessError>) {
         match done {
             Ok(()) => {
                 self.transfers.acknowledged += 1;
@@ -155,16 +158,16 @@ pub fn content(number: u64) -> Vec<u8> {
 ///
 /// # Errors
 /// How they are not.
-pub fn whole(bytes: &[u8]) -> Result<u64, String> {
+pub fn whole(bytes: &[u8]) -> Result<u64, HarnessError> {
     let head = bytes.get(..15).and_then(|head| std::str::from_utf8(head).ok());
     let number = head.and_then(|head| head.parse().ok());
-    let number: u64 = number.ok_or_else(|| format!("{} bytes without a head", bytes.len()))?;
+    let number: u64 = number.ok_or_else(|| harness_error!("{} bytes without a head", bytes.len()))?;
     let expected = content(number);
     match expected == bytes {
         true => Ok(number),
         false => {
             let differs = expected.iter().zip(bytes).position(|(one, other)| one != other);
-            Err(format!(
+            Err(harness_error!(
                 "content {number} has {} bytes instead of {}, the first other byte at {differs:?}",
                 bytes.len(),
                 expected.len()
@@ -190,7 +193,7 @@ impl Files {
 
     /// What was shown so far.
     pub fn shown(&self) -> MutexGuard<'_, Shown> {
-        self.shown.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shown.lock()
     }
 
     /// The partners' clients.
@@ -231,7 +234,7 @@ impl Files {
                 // Nothing says what stands there.
                 _ if put.is_err() => {}
                 Ok(()) => self.compare(&down, &format!("{name}, up by {sent}, down by {back}"), number),
-                Err(said) => self.shown().unread(&name, back, &said),
+                Err(said) => self.shown().unread(&name, back, &said.to_string()),
             }
             drop(std::fs::remove_file(&down));
             std::thread::sleep(Duration::from_millis(50 + dice.below(200)));
@@ -317,7 +320,7 @@ mod tests {
         let mut shown = Shown::default();
         shown.put("a", 1, by(Way::Sftp, 0), &Ok(()));
         shown.unread("a", by(Way::Ftp, 1), "550");
-        shown.put("b", 2, by(Way::Scp, 2), &Err("refused".to_owned()));
+        shown.put("b", 2, by(Way::Scp, 2), &Err(harness_error!("refused")));
         let expected = Transfers {
             acknowledged: 1,
             failed: 1,

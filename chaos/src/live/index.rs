@@ -9,6 +9,9 @@ use super::run::{Verdict, half_and_worst};
 use crate::Word;
 use crate::html;
 
+use argosy_cluster::harness_error;
+use argosy_cluster::sim::HarnessError;
+
 /// One run; one that could not begin has nothing but the reason.
 struct Row {
     nemesis: Nemesis,
@@ -26,11 +29,11 @@ pub struct Index(Vec<Row>);
 
 impl Index {
     /// One more.
-    pub fn add(&mut self, nemesis: Nemesis, seed: u64, done: &Result<Verdict, String>) {
+    pub fn add(&mut self, nemesis: Nemesis, seed: u64, done: &Result<Verdict, HarnessError>) {
         let none = Verdict::default();
         let (verdict, word, not_run) = match done {
             Ok(verdict) => (verdict, verdict.word(), verdict.not_run.clone()),
-            Err(reason) => (&none, Word::NotRun, Some(reason.clone())),
+            Err(reason) => (&none, Word::NotRun, Some(reason.to_string())),
         };
         self.0.push(Row {
             nemesis,
@@ -52,9 +55,9 @@ impl Index {
     ///
     /// # Errors
     /// A folder that cannot be written.
-    pub fn write(&self, folder: &Path) -> Result<(), String> {
+    pub fn write(&self, folder: &Path) -> Result<(), HarnessError> {
         let file = folder.join("index.html");
-        std::fs::write(&file, self.page()).map_err(|error| format!("{}: {error}", file.display()))
+        std::fs::write(&file, self.page()).map_err(|error| harness_error!("{}: {error}", file.display()))
     }
 
     fn page(&self) -> String {
@@ -140,7 +143,7 @@ mod tests {
             ..Verdict::default()
         };
         index.add(Nemesis::Loss, 2, &Ok(verdict));
-        index.add(Nemesis::Eio, 3, &Err("no <strace> here".to_owned()));
+        index.add(Nemesis::Eio, 3, &Err(harness_error!("no <strace> here")));
         let table = index.table();
         let lines: Vec<&str> = table.lines().skip(2).collect();
         let expected = [

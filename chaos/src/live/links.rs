@@ -3,6 +3,7 @@
 //! All other faults are left to `nemesis`.
 
 use argosy_cluster::sim::Dice;
+use argosy_cluster::sim::HarnessError;
 
 use super::cluster::Cluster;
 use super::nemesis::{Begun, Nemesis, Undo};
@@ -12,7 +13,12 @@ use super::net::Trouble;
 ///
 /// # Errors
 /// What the system said.
-pub fn begin_at_leader(nemesis: Nemesis, cluster: &Cluster, leader: usize, begun: &mut Begun) -> Result<(), String> {
+pub fn begin_at_leader(
+    nemesis: Nemesis,
+    cluster: &Cluster,
+    leader: usize,
+    begun: &mut Begun,
+) -> Result<(), HarnessError> {
     let count = cluster.nodes.len();
     let struck = match nemesis {
         Nemesis::PartitionHalves => minority(count, leader),
@@ -36,7 +42,7 @@ pub fn begin_at_leader(nemesis: Nemesis, cluster: &Cluster, leader: usize, begun
 ///
 /// # Errors
 /// What the system said.
-pub fn begin(nemesis: Nemesis, cluster: &Cluster, dice: &mut Dice, begun: &mut Begun) -> Result<(), String> {
+pub fn begin(nemesis: Nemesis, cluster: &Cluster, dice: &mut Dice, begun: &mut Begun) -> Result<(), HarnessError> {
     let count = cluster.nodes.len();
     let trouble = match nemesis {
         Nemesis::Loss => Trouble::Loss(2 + dice.below(10)),

@@ -6,7 +6,9 @@
 use std::process::Child;
 use std::time::{Duration, Instant};
 
+use argosy_cluster::harness_error;
 use argosy_cluster::sim::Dice;
+use argosy_cluster::sim::HarnessError;
 use rustix::process::Signal;
 
 use super::changes::{self, HostKeys};
@@ -211,7 +213,7 @@ pub enum Undo {
 ///
 /// # Errors
 /// What the system said.
-pub fn begin(nemesis: Nemesis, cluster: &Cluster, dice: &mut Dice, begun: &mut Begun) -> Result<(), String> {
+pub fn begin(nemesis: Nemesis, cluster: &Cluster, dice: &mut Dice, begun: &mut Begun) -> Result<(), HarnessError> {
     let count = cluster.nodes.len();
     let any = usize::try_from(dice.below(count as u64)).unwrap_or(0);
     let leader = || cluster.leader().unwrap_or(any);
@@ -243,12 +245,12 @@ pub fn begin(nemesis: Nemesis, cluster: &Cluster, dice: &mut Dice, begun: &mut B
 }
 
 /// What a node does not do, though it has all that it needs, is no fault of the harness.
-fn not_done(error: String) -> Broken {
+fn not_done(error: impl ToString) -> Broken {
     Broken::new("back-again", error)
 }
 
 /// A fault that nodes did not let begin.
-fn refused(error: String) -> Begun {
+fn refused(error: HarnessError) -> Begun {
     Begun {
         broken: vec![not_done(error)],
         ..Begun::default()
@@ -273,7 +275,7 @@ fn pause(cluster: &Cluster, at: usize) -> Begun {
     }
 }
 
-fn rolling_restart(cluster: &Cluster, begun: &mut Begun) -> Result<(), String> {
+fn rolling_restart(cluster: &Cluster, begun: &mut Begun) -> Result<(), HarnessError> {
     for (at, node) in cluster.nodes.iter().enumerate() {
         begun.struck.push(at);
         begun.down.push(at);
@@ -287,7 +289,7 @@ fn rolling_restart(cluster: &Cluster, begun: &mut Begun) -> Result<(), String> {
 
 /// A node's clock jumps by an hour: in the running process, or while it does not run. It serves, by the others' time; its
 /// journal has that clock.
-fn clock_jump(cluster: &Cluster, at: usize, dice: &mut Dice, begun: &mut Begun) -> Result<(), String> {
+fn clock_jump(cluster: &Cluster, at: usize, dice: &mut Dice, begun: &mut Begun) -> Result<(), HarnessError> {
     let jump = if dice.below(2) == 0 { 3_600 } else { -3_600 };
     let restarts = dice.below(2) == 0;
     let (node, clocks) = (&cluster.nodes[at], cluster.clocks.as_ref());
@@ -310,14 +312,14 @@ fn clock_jump(cluster: &Cluster, at: usize, dice: &mut Dice, begun: &mut Begun) 
 }
 
 /// The first disk is the storage's. What writes there waits; nothing else does.
-fn stalled_storage(cluster: &Cluster, begun: &mut Begun) -> Result<(), String> {
+fn stalled_storage(cluster: &Cluster, begun: &mut Begun) -> Result<(), HarnessError> {
     let storage = cluster.disks.first().ok_or("the storage has no disk of its own")?;
     begun.undo = vec![Undo::Thaw(0)];
     storage.freeze()
 }
 
 /// The first disk is the storage's. A node on a full disk serves; now and then it is also started there.
-fn full_disk(cluster: &Cluster, any: usize, dice: &mut Dice, begun: &mut Begun) -> Result<(), String> {
+fn full_disk(cluster: &Cluster, any: usize, dice: &mut Dice, begun: &mut Begun) -> Result<(), HarnessError> {
     let storage = dice.below(3) == 0;
     let disk = if storage { 0 } else { any + 1 };
     let full = cluster.disks.get(disk).ok_or("the nodes have no disks of their own")?;
@@ -345,7 +347,7 @@ fn unseen(cluster: &Cluster, disk: usize) -> Option<String> {
     Some(format!("{} did not see the full disk", node.name))
 }
 
-fn membership(cluster: &Cluster, any: usize, dice: &mut Dice) -> Result<Begun, String> {
+fn membership(cluster: &Cluster, any: usize, dice: &mut Dice) -> Result<Begun, HarnessError> {
     let through = other_than(cluster, any, dice);
     changes::remove(cluster, any, through)?;
     Ok(Begun {
@@ -357,7 +359,7 @@ fn membership(cluster: &Cluster, any: usize, dice: &mut Dice) -> Result<Begun, S
     })
 }
 
-fn certificate(cluster: &Cluster, any: usize, dice: &mut Dice) -> Result<Begun, String> {
+fn certificate(cluster: &Cluster, any: usize, dice: &mut Dice) -> Result<Begun, HarnessError> {
     let keys = HostKeys::show_new(cluster, any, dice)?;
     Ok(Begun {
         undo: vec![Undo::Keys(keys)],
@@ -378,12 +380,17 @@ impl Begun {
     ///
     /// # Errors
     /// What the system said first.
-    pub fn end(&mut self, cluster: &Cluster, dice: &mut Dice, broken: &mut Vec<Broken>) -> Result<(), String> {
+    pub fn end(&mut self, cluster: &Cluster, dice: &mut Dice, broken: &mut Vec<Broken>) -> Result<(), HarnessError> {
         broken.append(&mut self.broken);
         broken.extend(self.ended(cluster));
         broken.extend(self.going_on(cluster));
-        let disk = |at: usize| cluster.disks.get(at).ok_or_else(|| "there is no such disk".to_owned());
-        let mut done: Vec<Result<(), String>> = Vec::new();
+        let disk = |at: usize| {
+            cluster
+                .disks
+                .get(at)
+                .ok_or_else(|| harness_error!("there is no such disk"))
+        };
+        let mut done: Vec<Result<(), HarnessError>> = Vec::new();
         for undo in self.undo.drain(..).rev() {
             done.push(match undo {
                 Undo::Links => cluster.net.heal().map(|met| self.met = Some(met)),
@@ -401,7 +408,9 @@ impl Begun {
                 }
                 Undo::Room(at) => {
                     let unseen = unseen(cluster, at);
-                    disk(at).and_then(Disk::free).and(unseen.map_or(Ok(()), Err))
+                    disk(at)
+                        .and_then(Disk::free)
+                        .and(unseen.map_or(Ok(()), |message| Err(message.into())))
                 }
                 Undo::Thaw(at) => disk(at).and_then(Disk::thaw),
                 Undo::Join(at) => {
@@ -475,7 +484,7 @@ mod tests {
             ..Begun::default()
         };
         let ended = begun.end(&Cluster::default(), &mut Dice::new(1), &mut Vec::new());
-        assert_eq!(ended, Err("there is no such disk".to_owned()));
+        assert_eq!(ended, Err(harness_error!("there is no such disk")));
         assert_eq!(begun.met, Some(0), "the links work again");
     }
 

@@ -10,6 +10,9 @@ use super::limits::PEER_PORT;
 use super::proxy::Loopback;
 use super::spaces::Spaces;
 
+use argosy_cluster::harness_error;
+use argosy_cluster::sim::HarnessError;
+
 /// What is wrong with a link, in one direction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Trouble {
@@ -35,18 +38,23 @@ pub enum Net {
 ///
 /// # Errors
 /// What it said, if it failed.
-pub fn run(words: &[&str]) -> Result<String, String> {
+pub fn run(words: &[&str]) -> Result<String, HarnessError> {
     let (program, arguments) = words.split_first().ok_or("no command")?;
     let done = Command::new(program)
         .args(arguments)
         .stdin(Stdio::null())
         .output()
-        .map_err(|error| format!("{program}: {error}"))?;
+        .map_err(|error| harness_error!("{program}: {error}"))?;
     if done.status.success() {
         return Ok(String::from_utf8_lossy(&done.stdout).into_owned());
     }
     let said = String::from_utf8_lossy(&done.stderr);
-    Err(format!("`{}`: {}: {}", words.join(" "), done.status, said.trim()))
+    Err(harness_error!(
+        "`{}`: {}: {}",
+        words.join(" "),
+        done.status,
+        said.trim()
+    ))
 }
 
 /// A command that the kernel ends with the harness, whatever happens to that, and that no terminal can stop: a process
@@ -68,7 +76,7 @@ impl Net {
     ///
     /// # Errors
     /// Neither can be had.
-    pub fn new(loopback: bool) -> Result<Self, String> {
+    pub fn new(loopback: bool) -> Result<Self, HarnessError> {
         if loopback {
             return Ok(Self::default());
         }
@@ -101,7 +109,7 @@ impl Net {
     ///
     /// # Errors
     /// What the system said.
-    pub fn add(&mut self, at: usize) -> Result<(), String> {
+    pub fn add(&mut self, at: usize) -> Result<(), HarnessError> {
         match self {
             Self::Spaces(spaces) => spaces.add(at),
             Self::Loopback(_) => Ok(()),
@@ -129,7 +137,7 @@ impl Net {
     ///
     /// # Errors
     /// The way to it cannot be opened.
-    pub fn started(&self, at: usize, pid: u32) -> Result<(), String> {
+    pub fn started(&self, at: usize, pid: u32) -> Result<(), HarnessError> {
         match self {
             Self::Spaces(_) => Ok(()),
             Self::Loopback(loopback) => loopback.started(at, pid),
@@ -140,7 +148,7 @@ impl Net {
     ///
     /// # Errors
     /// What the system said.
-    pub fn trouble(&self, from: usize, to: usize, trouble: Trouble) -> Result<(), String> {
+    pub fn trouble(&self, from: usize, to: usize, trouble: Trouble) -> Result<(), HarnessError> {
         match self {
             Self::Spaces(spaces) => spaces.trouble(from, to, trouble),
             Self::Loopback(loopback) => {
@@ -154,7 +162,7 @@ impl Net {
     ///
     /// # Errors
     /// What the system said.
-    pub fn heal(&self) -> Result<u64, String> {
+    pub fn heal(&self) -> Result<u64, HarnessError> {
         match self {
             Self::Spaces(spaces) => spaces.heal(),
             Self::Loopback(loopback) => Ok(loopback.heal()),

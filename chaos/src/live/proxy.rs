@@ -8,11 +8,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, SocketAddrV4, TcpListener, TcpStream};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use argosy_cluster::harness_error;
 use argosy_cluster::sim::Dice;
+use argosy_cluster::sim::HarnessError;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::limits::{CONNECT_MAX, PEER_PORT, PROXY_LOOK_EVERY, PROXY_PIECE_BYTES, RESEND_AFTER};
 use super::net::Trouble;
@@ -37,7 +40,7 @@ struct Links {
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 /// Runs of several harnesses at once do not meet.
@@ -66,13 +69,13 @@ impl Loopback {
     ///
     /// # Errors
     /// The proxy's address cannot be had.
-    pub fn started(&self, at: usize, pid: u32) -> Result<(), String> {
+    pub fn started(&self, at: usize, pid: u32) -> Result<(), HarnessError> {
         locked(&self.links.processes).insert(at, pid);
         if !locked(&self.open).insert(at) {
             return Ok(());
         }
         let (outside, inside) = (self.outside(at), self.inside(at));
-        let told = |error: std::io::Error| format!("the proxy at {outside}: {error}");
+        let told = |error: std::io::Error| harness_error!("the proxy at {outside}: {error}");
         let listener = TcpListener::bind(outside).map_err(told)?;
         let links = self.links.clone();
         std::thread::spawn(move || {

@@ -4,6 +4,8 @@
 
 use std::collections::BTreeMap;
 
+use argosy_cluster::harness_error;
+use argosy_cluster::sim::HarnessError;
 use serde_json::Value;
 
 use super::api::Api;
@@ -31,12 +33,12 @@ type Row = (u64, String);
 ///
 /// # Errors
 /// A history that could not be read.
-pub fn judge(desk: &Desk) -> Result<Vec<Broken>, String> {
+pub fn judge(desk: &Desk) -> Result<Vec<Broken>, HarnessError> {
     let operations = desk.history.operations();
     let mut broken = Vec::new();
     for (at, api) in desk.apis.iter().enumerate() {
         let node = format!("n{}", at + 1);
-        let rows = rows(api).map_err(|error| format!("the history of {node}: {error}"))?;
+        let rows = rows(api).map_err(|error| harness_error!("the history of {node}: {error}"))?;
         broken.extend(held_against(&operations, &node, &rows, HISTORY_FULL));
     }
     Ok(broken)
@@ -76,7 +78,7 @@ fn settled(operations: &[Operation], node: &str, rows: &[Row]) -> Settled {
 }
 
 /// All changes of groups that this node still knows.
-fn rows(api: &Api) -> Result<Vec<Row>, String> {
+fn rows(api: &Api) -> Result<Vec<Row>, HarnessError> {
     let mut rows = Vec::new();
     let mut after = String::new();
     for _ in 0..HISTORY_PAGES_MAX {
@@ -89,7 +91,7 @@ fn rows(api: &Api) -> Result<Vec<Row>, String> {
             None => return Ok(rows),
         }
     }
-    Err(format!("it has more than {HISTORY_PAGES_MAX} pages"))
+    Err(harness_error!("it has more than {HISTORY_PAGES_MAX} pages"))
 }
 
 fn row(entry: &Value) -> Option<Row> {

@@ -8,13 +8,16 @@ use crate::html::{self, escape};
 use crate::invariants::back_at_level::Used;
 use crate::story::{Story, seconds, told};
 
+use argosy_cluster::harness_error;
+use argosy_cluster::sim::HarnessError;
+
 /// Writes `report.html` into the run's folder.
 ///
 /// # Errors
 /// A folder that cannot be written.
-pub fn write(asked: &Asked, verdict: &Verdict) -> Result<(), String> {
+pub fn write(asked: &Asked, verdict: &Verdict) -> Result<(), HarnessError> {
     let file = asked.folder.join("report.html");
-    std::fs::write(&file, page(asked, verdict)).map_err(|error| format!("{}: {error}", file.display()))
+    std::fs::write(&file, page(asked, verdict)).map_err(|error| harness_error!("{}: {error}", file.display()))
 }
 
 fn page(asked: &Asked, verdict: &Verdict) -> String {

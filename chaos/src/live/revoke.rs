@@ -7,6 +7,8 @@ use std::path::PathBuf;
 use std::process::Child;
 use std::time::{Duration, Instant};
 
+use argosy_cluster::harness_error;
+use argosy_cluster::sim::HarnessError;
 use serde_json::json;
 
 use super::cluster::Cluster;
@@ -48,13 +50,13 @@ impl Leaver {
     ///
     /// # Errors
     /// The account could not be made, or did not come in.
-    pub fn come(cluster: &Cluster, files: &Files, name: &'static str) -> Result<Self, String> {
+    pub fn come(cluster: &Cluster, files: &Files, name: &'static str) -> Result<Self, HarnessError> {
         cluster.account(name)?;
         let (big, home) = (files.folder().join("big"), cluster.folder.join("files").join(name));
-        std::fs::create_dir_all(&home).map_err(|error| format!("{}: {error}", home.display()))?;
+        std::fs::create_dir_all(&home).map_err(|error| harness_error!("{}: {error}", home.display()))?;
         for file in [&big, &home.join(DOWNLOAD)] {
             let made = File::create(file).and_then(|file| file.set_len(BYTES));
-            made.map_err(|error| format!("{}: {error}", file.display()))?;
+            made.map_err(|error| harness_error!("{}: {error}", file.display()))?;
         }
         let mut leaver = Self { name, open: Vec::new() };
         for node in 0..cluster.nodes.len() {
@@ -82,7 +84,7 @@ impl Leaver {
     }
 
     /// Waits until the storage has bytes of each upload, each copy has some, and all go on.
-    fn wait_begun(&mut self, cluster: &Cluster) -> Result<(), String> {
+    fn wait_begun(&mut self, cluster: &Cluster) -> Result<(), HarnessError> {
         let until = Instant::now() + CLIENT_MAX;
         loop {
             let mut waits = None;
@@ -90,7 +92,7 @@ impl Leaver {
                 let what = if open.copy.is_none() { "upload" } else { "download" };
                 let which = format!("the slow {what} by {} at n{}", open.way.word(), open.node + 1);
                 if let Ok(Some(status)) = open.client.try_wait() {
-                    return Err(format!("{which} ended early: {status}"));
+                    return Err(harness_error!("{which} ended early: {status}"));
                 }
                 let has_begun = match &open.copy {
                     None => level::has_begun(cluster, &upload(self.name, open.node, open.way)),
@@ -102,7 +104,7 @@ impl Leaver {
             }
             match waits {
                 None => return Ok(()),
-                Some(which) if Instant::now() > until => return Err(format!("{which} does not begin")),
+                Some(which) if Instant::now() > until => return Err(harness_error!("{which} does not begin")),
                 Some(_) => std::thread::sleep(PROBE_EVERY),
             }
         }
@@ -118,7 +120,7 @@ impl Leaver {
         cluster: &Cluster,
         through: usize,
         reached: impl Fn(usize) -> bool,
-    ) -> Result<Vec<Session>, String> {
+    ) -> Result<Vec<Session>, HarnessError> {
         let path = format!("/api/v1/accounts/{}", self.name);
         // It keeps its keys and its home: nothing else may be what closes its sessions.
         let disabled = json!({"spec": {"enabled": false}});
@@ -185,11 +187,11 @@ pub fn come_anew(cluster: &Cluster, files: &Files, name: &str) -> Vec<Login> {
     })
 }
 
-fn end_of(login: Result<(), String>) -> End {
+fn end_of(login: Result<(), HarnessError>) -> End {
     match login {
         Ok(()) => End::LetIn,
         Err(said) if REFUSALS.iter().any(|refusal| said.contains(refusal)) => End::Refused,
-        Err(said) => End::Unclear(said),
+        Err(said) => End::Unclear(said.to_string()),
     }
 }
 
@@ -213,7 +215,7 @@ mod tests {
 
     #[test]
     fn only_what_clients_say_of_a_refusal_is_one() {
-        let end = |said: &str| end_of(Err(said.to_owned()));
+        let end = |said: &str| end_of(Err(said.into()));
         for refusal in [
             "exit status: 255: leaver@10.87.1.1: Permission denied (publickey,password).",
             "exit status: 22: curl: (22) The requested URL returned error: 401",

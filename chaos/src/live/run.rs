@@ -2,8 +2,9 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use super::cluster::{ACCOUNT, Cluster, Plan};
 use super::eye::{self, Machine, Watched};
@@ -19,6 +20,8 @@ use super::{level, report};
 use crate::Word;
 use crate::invariants::{Broken, back_at_level, revoked};
 use crate::oracle::{Operation, Outcome};
+
+use argosy_cluster::sim::HarnessError;
 
 /// The account that is disabled once the faults are over.
 const LEAVER: &str = "leaver";
@@ -161,7 +164,7 @@ pub fn half_and_worst(sorted: &[Duration]) -> [Duration; 2] {
 ///
 /// # Errors
 /// What kept it from beginning; a broken promise is in the verdict, and what kept it from going on.
-pub fn run(asked: &Asked) -> Result<Verdict, String> {
+pub fn run(asked: &Asked) -> Result<Verdict, HarnessError> {
     let cluster = Cluster::start(&Plan {
         program: &asked.program,
         folder: &asked.folder,
@@ -211,7 +214,7 @@ pub fn run(asked: &Asked) -> Result<Verdict, String> {
 /// the machine is busy counts here too.
 fn disable(scene: &Scene<'_>, verdict: &mut Verdict) {
     let (over, machine) = (AtomicBool::new(false), Mutex::new(std::mem::take(&mut verdict.machine)));
-    let done: Result<_, String> = std::thread::scope(|scope| {
+    let done: Result<_, HarnessError> = std::thread::scope(|scope| {
         let _until = Until(&over);
         scope.spawn(|| eye::feel(scene.cluster, &over, &machine));
         let leaver = Leaver::come(scene.cluster, scene.files, LEAVER)?;
@@ -219,7 +222,7 @@ fn disable(scene: &Scene<'_>, verdict: &mut Verdict) {
         std::thread::sleep(REVOKED_MAX);
         Ok((sessions, revoke::come_anew(scene.cluster, scene.files, LEAVER)))
     });
-    verdict.machine = machine.into_inner().unwrap_or_else(PoisonError::into_inner);
+    verdict.machine = machine.into_inner();
     match done {
         Ok((sessions, logins)) => {
             verdict.sessions.extend(sessions);
@@ -273,8 +276,8 @@ fn under_load(
         };
         scene.strike()
     });
-    verdict.machine = machine.into_inner().unwrap_or_else(PoisonError::into_inner);
-    (faults, watched.into_inner().unwrap_or_else(PoisonError::into_inner))
+    verdict.machine = machine.into_inner();
+    (faults, watched.into_inner())
 }
 
 #[cfg(test)]

@@ -3,6 +3,8 @@
 
 use std::net::Ipv4Addr;
 
+use argosy_cluster::harness_error;
+use argosy_cluster::sim::HarnessError;
 use serde_json::Value;
 
 use super::net::{Trouble, run};
@@ -23,7 +25,7 @@ impl Spaces {
     ///
     /// # Errors
     /// Without root, or without network namespaces.
-    pub fn new() -> Result<Self, String> {
+    pub fn new() -> Result<Self, HarnessError> {
         sweep();
         let number = std::process::id() % 10_000;
         let net = Self {
@@ -58,7 +60,7 @@ impl Spaces {
     ///
     /// # Errors
     /// What the system said.
-    pub fn add(&mut self, at: usize) -> Result<(), String> {
+    pub fn add(&mut self, at: usize) -> Result<(), HarnessError> {
         let (space, outside) = (self.namespace(at), format!("{}{at}v", self.prefix));
         run(&["ip", "netns", "add", &space])?;
         self.nodes.push(at);
@@ -78,7 +80,7 @@ impl Spaces {
         self.rule(at, "add chain inet chaos in { type filter hook input priority 0; }")
     }
 
-    fn rule(&self, at: usize, rule: &str) -> Result<(), String> {
+    fn rule(&self, at: usize, rule: &str) -> Result<(), HarnessError> {
         run(&["ip", "netns", "exec", &self.namespace(at), "nft", rule]).map(drop)
     }
 
@@ -86,7 +88,7 @@ impl Spaces {
     ///
     /// # Errors
     /// What the system said.
-    pub fn trouble(&self, from: usize, to: usize, trouble: Trouble) -> Result<(), String> {
+    pub fn trouble(&self, from: usize, to: usize, trouble: Trouble) -> Result<(), HarnessError> {
         let what = match trouble {
             Trouble::Cut => "counter drop".to_owned(),
             Trouble::Loss(percent) => format!("numgen random mod 100 < {percent} counter drop"),
@@ -94,7 +96,7 @@ impl Spaces {
             Trouble::Slow(bytes) => {
                 format!("counter limit rate over {bytes} bytes/second burst {SLOW_BURST_BYTES} bytes drop")
             }
-            Trouble::Late(_) => return Err("the packet filter holds nothing back: use --loopback".to_owned()),
+            Trouble::Late(_) => return Err(harness_error!("the packet filter holds nothing back: use --loopback")),
         };
         let from = self.address(from);
         self.rule(to, &format!("add rule inet chaos in ip saddr {from} {what}"))
@@ -105,12 +107,12 @@ impl Spaces {
     ///
     /// # Errors
     /// What the system said first.
-    pub fn heal(&self) -> Result<u64, String> {
+    pub fn heal(&self) -> Result<u64, HarnessError> {
         let healed: Vec<_> = self.nodes.iter().map(|at| self.heal_at(*at)).collect();
         healed.into_iter().sum()
     }
 
-    fn heal_at(&self, at: usize) -> Result<u64, String> {
+    fn heal_at(&self, at: usize) -> Result<u64, HarnessError> {
         let (space, list) = (self.namespace(at), "list chain inet chaos in");
         let listed = run(&["ip", "netns", "exec", &space, "nft", "-j", list]);
         self.rule(at, "flush chain inet chaos in")?;
@@ -119,8 +121,8 @@ impl Spaces {
 }
 
 /// How many packets the rules of a chain have counted, as `nft -j` lists it.
-fn packets(listed: &str) -> Result<u64, String> {
-    let listed: Value = serde_json::from_str(listed).map_err(|error| format!("`nft -j`: {error}"))?;
+fn packets(listed: &str) -> Result<u64, HarnessError> {
+    let listed: Value = serde_json::from_str(listed).map_err(|error| harness_error!("`nft -j`: {error}"))?;
     let all = listed["nftables"].as_array().into_iter().flatten();
     let statements = all.filter_map(|one| one["rule"]["expr"].as_array()).flatten();
     Ok(statements.filter_map(|one| one["counter"]["packets"].as_u64()).sum())

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use argosy_cluster::harness_error;
 use argosy_cluster::sim::Dice;
+use argosy_cluster::sim::HarnessError;
 
 use super::cluster::Cluster;
 use super::files::Files;
@@ -69,11 +71,11 @@ impl Scene<'_> {
     /// All faults of a run, as far as they can be done.
     pub fn strike(&self) -> Faults {
         let mut faults = Faults::default();
-        let not_run = self.all(&mut faults).err();
+        let not_run = self.all(&mut faults).err().map(|error| error.to_string());
         Faults { not_run, ..faults }
     }
 
-    fn all(&self, faults: &mut Faults) -> Result<(), String> {
+    fn all(&self, faults: &mut Faults) -> Result<(), HarnessError> {
         let mut dice = Dice::new(self.asked.seed);
         let term = self.asked.nemesis.spares_the_leader().then(|| self.cluster.term());
         std::thread::sleep(Duration::from_secs(3));
@@ -107,9 +109,9 @@ impl Scene<'_> {
     }
 
     /// One fault, from its beginning to its end.
-    fn once(&self, dice: &mut Dice, lasts: Duration, faults: &mut Faults) -> Result<Struck, String> {
+    fn once(&self, dice: &mut Dice, lasts: Duration, faults: &mut Faults) -> Result<Struck, HarnessError> {
         let nemesis = self.asked.nemesis;
-        let told = |error: String| format!("at {:.1} s: {error}", self.now().as_secs_f64());
+        let told = |error: HarnessError| harness_error!("at {:.1} s: {error}", self.now().as_secs_f64());
         // No node may end in peace, and the fault would hide it.
         faults.broken.extend(Begun::default().ended(self.cluster));
         let leaver = self.leaver(faults);
@@ -174,7 +176,7 @@ impl Scene<'_> {
     fn disable(&self, leaver: Leaver, begun: &Begun, faults: &mut Faults) {
         let able = links::with_majority(&begun.apart, self.cluster.nodes.len());
         let leader = self.cluster.leader_among(&able);
-        let sessions = leader.ok_or("nobody leads".to_owned()).and_then(|leader| {
+        let sessions = leader.ok_or(harness_error!("nobody leads")).and_then(|leader| {
             let reached = |at| links::reaches(&begun.apart, leader, at);
             leaver.disable(self.cluster, leader, reached)
         });
@@ -211,9 +213,11 @@ impl Scene<'_> {
 }
 
 /// That nothing met the trouble of links may be chance in one fault. In all of a run it is not: then there was none.
-fn check_met(struck: &[Struck]) -> Result<(), String> {
+fn check_met(struck: &[Struck]) -> Result<(), HarnessError> {
     match struck.iter().filter_map(|one| one.met).max() {
-        Some(0) => Err("nothing that nodes said to one another has met the trouble of their links".to_owned()),
+        Some(0) => Err(harness_error!(
+            "nothing that nodes said to one another has met the trouble of their links"
+        )),
         _ => Ok(()),
     }
 }

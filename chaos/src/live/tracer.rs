@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
+use argosy_cluster::harness_error;
 use argosy_cluster::sim::Dice;
+use argosy_cluster::sim::HarnessError;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::cluster::{Cluster, Node};
@@ -33,7 +35,7 @@ const INJECTED: &str = "(INJECTED)";
 ///
 /// # Errors
 /// It cannot be traced, or no call failed.
-pub fn failed_fsync(cluster: &Cluster, at: usize, begun: &mut Begun) -> Result<(), String> {
+pub fn failed_fsync(cluster: &Cluster, at: usize, begun: &mut Begun) -> Result<(), HarnessError> {
     *begun = may_end(at);
     let node = &cluster.nodes[at];
     let pid = node.pid().ok_or("the node does not run")?;
@@ -59,7 +61,7 @@ fn may_end(at: usize) -> Begun {
 ///
 /// # Errors
 /// It cannot be traced, or no call failed.
-pub fn eio(cluster: &Cluster, at: usize, dice: &mut Dice, begun: &mut Begun) -> Result<(), String> {
+pub fn eio(cluster: &Cluster, at: usize, dice: &mut Dice, begun: &mut Begun) -> Result<(), HarnessError> {
     *begun = may_end(at);
     let node = &cluster.nodes[at];
     if dice.below(2) == 0 {
@@ -73,10 +75,10 @@ pub fn eio(cluster: &Cluster, at: usize, dice: &mut Dice, begun: &mut Begun) -> 
 }
 
 /// Starts a node anew that cannot read its log.
-fn start_blind(cluster: &Cluster, at: usize) -> Result<(), String> {
+fn start_blind(cluster: &Cluster, at: usize) -> Result<(), HarnessError> {
     let node = &cluster.nodes[at];
     let (log, said) = (node.data.join("cluster/log"), said_of(node));
-    let told = |error: std::io::Error| format!("{}: {error}", log.display());
+    let told = |error: std::io::Error| harness_error!("{}: {error}", log.display());
     node.kill();
     // The tracer is its grandchild, so that the node's process is still the one that was started.
     let mut words = Vec::from(["strace", "-D", "-f", "-qq", "-o"].map(str::to_owned));
@@ -98,7 +100,7 @@ fn start_blind(cluster: &Cluster, at: usize) -> Result<(), String> {
 ///
 /// # Errors
 /// They cannot be traced, or no call failed on any.
-pub fn eio_files(cluster: &Cluster, dice: &mut Dice, begun: &mut Begun) -> Result<(), String> {
+pub fn eio_files(cluster: &Cluster, dice: &mut Dice, begun: &mut Begun) -> Result<(), HarnessError> {
     let calls = if dice.below(2) == 0 { FILE_WRITES } else { SYNCS };
     let mut said = Vec::new();
     for (at, node) in cluster.nodes.iter().enumerate() {
@@ -111,7 +113,7 @@ pub fn eio_files(cluster: &Cluster, dice: &mut Dice, begun: &mut Begun) -> Resul
 }
 
 /// The threads of a node with this name; under load there are some soon.
-fn threads(node: &Node, name: &str) -> Result<Vec<u32>, String> {
+fn threads(node: &Node, name: &str) -> Result<Vec<u32>, HarnessError> {
     let until = Instant::now() + TRACED_MAX;
     loop {
         let pid = node.pid().ok_or("the node does not run")?;
@@ -127,7 +129,7 @@ fn threads(node: &Node, name: &str) -> Result<Vec<u32>, String> {
             return Ok(found);
         }
         if Instant::now() > until {
-            return Err(format!("{} has no thread `{name}`", node.name));
+            return Err(harness_error!("{} has no thread `{name}`", node.name));
         }
         std::thread::sleep(Duration::from_millis(10));
     }
@@ -145,7 +147,7 @@ fn said_of(node: &Node) -> PathBuf {
 }
 
 /// From now on these calls of these processes or threads fail with EIO.
-fn hold(ids: &[u32], more: &[&str], calls: &str, said: &Path) -> Result<Child, String> {
+fn hold(ids: &[u32], more: &[&str], calls: &str, said: &Path) -> Result<Child, HarnessError> {
     // What it wrote of an earlier fault shows nothing of this one.
     drop(std::fs::remove_file(said));
     let mut command = apart(&["strace", "-qq", "-o"]);
@@ -154,7 +156,7 @@ fn hold(ids: &[u32], more: &[&str], calls: &str, said: &Path) -> Result<Child, S
         command.args(["-p", &id.to_string()]);
     }
     command.stdin(Stdio::null()).stderr(Stdio::null());
-    let mut child = command.spawn().map_err(|error| format!("strace: {error}"))?;
+    let mut child = command.spawn().map_err(|error| harness_error!("strace: {error}"))?;
     let until = Instant::now() + TRACED_MAX;
     loop {
         if ids.iter().all(|id| is_held(*id)) {
@@ -162,18 +164,20 @@ fn hold(ids: &[u32], more: &[&str], calls: &str, said: &Path) -> Result<Child, S
         }
         if !matches!(child.try_wait(), Ok(None)) || Instant::now() > until {
             release(child);
-            return Err(format!("strace does not take hold of {ids:?}: is ptrace allowed?"));
+            return Err(harness_error!(
+                "strace does not take hold of {ids:?}: is ptrace allowed?"
+            ));
         }
         std::thread::sleep(Duration::from_millis(10));
     }
 }
 
 /// Waits until a call has failed, as strace itself says in one of these files: else there was no fault.
-fn wait_failed(said: &[PathBuf]) -> Result<(), String> {
+fn wait_failed(said: &[PathBuf]) -> Result<(), HarnessError> {
     let until = Instant::now() + FAILS_MAX;
     while !said.iter().any(|file| has_failed(file)) {
         if Instant::now() > until {
-            return Err(format!("no system call was made to fail for {FAILS_MAX:?}"));
+            return Err(harness_error!("no system call was made to fail for {FAILS_MAX:?}"));
         }
         std::thread::sleep(Duration::from_millis(10));
     }

@@ -7,6 +7,8 @@ use std::ffi::OsStr;
 use std::io::{Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
+use argosy_cluster::harness_error;
+use argosy_cluster::sim::HarnessError;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
@@ -33,8 +35,8 @@ impl Upload<'_> {
     ///
     /// # Errors
     /// What the client said.
-    pub fn put(&self, node: usize, name: &str) -> Result<(), String> {
-        let told = |error: std::io::Error| format!("{}: {error}", self.from.display());
+    pub fn put(&self, node: usize, name: &str) -> Result<(), HarnessError> {
+        let told = |error: std::io::Error| harness_error!("{}: {error}", self.from.display());
         let length = std::fs::metadata(self.from).map_err(told)?.len();
         let place = self.begin(node, name, length)?;
         // A node that is killed meanwhile has some of it; the next one says how much.
@@ -46,18 +48,18 @@ impl Upload<'_> {
         self.send(next, &place, offset, length.saturating_sub(offset))
     }
 
-    fn begin(&self, node: usize, name: &str, length: u64) -> Result<String, String> {
+    fn begin(&self, node: usize, name: &str, length: u64) -> Result<String, HarnessError> {
         let path = STANDARD.encode(format!("/{name}"));
         let metadata = format!("Upload-Metadata: path {path},overwrite");
         let length = format!("Upload-Length: {length}");
         let head = self.ask(node, UPLOADS, &["-X", "POST", "-H", &metadata, "-H", &length])?;
-        field(&head, "location").ok_or_else(|| "the answer says no place".to_owned())
+        field(&head, "location").ok_or_else(|| harness_error!("the answer says no place"))
     }
 
     /// Sends so many bytes from `offset` on.
-    fn send(&self, node: usize, place: &str, offset: u64, length: u64) -> Result<(), String> {
+    fn send(&self, node: usize, place: &str, offset: u64, length: u64) -> Result<(), HarnessError> {
         let piece = self.beside("piece");
-        let told = |error: std::io::Error| format!("{}: {error}", piece.display());
+        let told = |error: std::io::Error| harness_error!("{}: {error}", piece.display());
         let mut from = std::fs::File::open(self.from).map_err(told)?;
         from.seek(SeekFrom::Start(offset)).map_err(told)?;
         let mut to = std::fs::File::create(&piece).map_err(told)?;
@@ -68,7 +70,7 @@ impl Upload<'_> {
     }
 
     /// Asks again while another node holds the upload: it lets go a moment after it has answered or died.
-    fn patiently(&self, node: usize, place: &str, words: &[&str]) -> Result<String, String> {
+    fn patiently(&self, node: usize, place: &str, words: &[&str]) -> Result<String, HarnessError> {
         let mut tries = 1;
         loop {
             match self.ask(node, place, words) {
@@ -80,13 +82,13 @@ impl Upload<'_> {
     }
 
     /// One request; the head of its answer.
-    fn ask(&self, node: usize, place: &str, words: &[&str]) -> Result<String, String> {
+    fn ask(&self, node: usize, place: &str, words: &[&str]) -> Result<String, HarnessError> {
         let file = self.beside("head");
         let mut all: Vec<&OsStr> = ["-o", "/dev/null", "-H", VERSION, "-D"].map(OsStr::new).into();
         all.push(file.as_os_str());
         all.extend(words.iter().map(OsStr::new));
         self.clients.curl(Way::Tus, node, self.account, place, &all)?;
-        std::fs::read_to_string(&file).map_err(|error| format!("{}: {error}", file.display()))
+        std::fs::read_to_string(&file).map_err(|error| harness_error!("{}: {error}", file.display()))
     }
 
     fn beside(&self, end: &str) -> PathBuf {

@@ -10,7 +10,9 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use argosy_cluster::harness_error;
 use argosy_cluster::sim::Dice;
+use argosy_cluster::sim::HarnessError;
 
 use super::limits::{
     CLIENT_MAX, CONNECT_MAX, FTP_PORT, FTPS_IMPLICIT_PORT, FTPS_PORT, HTTP_PORT, HTTPS_PORT, SFTP_PORT,
@@ -154,7 +156,7 @@ impl Clients {
     ///
     /// # Errors
     /// What the client said.
-    pub fn put(&self, way: Way, node: usize, account: &str, from: &Path, name: &str) -> Result<(), String> {
+    pub fn put(&self, way: Way, node: usize, account: &str, from: &Path, name: &str) -> Result<(), HarnessError> {
         match way {
             Way::Sftp => self.sftp(node, account, &format!("put {} {name}\n", from.display())),
             Way::Scp => self.scp([from.into(), self.remote(node, account, name)]),
@@ -170,7 +172,14 @@ impl Clients {
     ///
     /// # Errors
     /// What the system said.
-    pub fn put_slowly(&self, way: Way, node: usize, account: &str, from: &Path, name: &str) -> Result<Child, String> {
+    pub fn put_slowly(
+        &self,
+        way: Way,
+        node: usize,
+        account: &str,
+        from: &Path,
+        name: &str,
+    ) -> Result<Child, HarnessError> {
         if way == Way::Sftp {
             let batch = format!("put {} \"{name}\"\n", from.display());
             return self.spawn_sftp(node, account, &batch, &["-l", SLOW_KBITS]);
@@ -190,7 +199,7 @@ impl Clients {
     ///
     /// # Errors
     /// What the system said.
-    pub fn get_slowly(&self, node: usize, account: &str, name: &str, to: &Path) -> Result<Child, String> {
+    pub fn get_slowly(&self, node: usize, account: &str, name: &str, to: &Path) -> Result<Child, HarnessError> {
         let batch = format!("get {name} {}\n", to.display());
         self.spawn_sftp(node, account, &batch, &["-l", SLOW_KBITS])
     }
@@ -199,7 +208,7 @@ impl Clients {
     ///
     /// # Errors
     /// What the client said.
-    pub fn get(&self, way: Way, node: usize, account: &str, name: &str, to: &Path) -> Result<(), String> {
+    pub fn get(&self, way: Way, node: usize, account: &str, name: &str, to: &Path) -> Result<(), HarnessError> {
         match way {
             Way::Sftp => self.sftp(node, account, &format!("get {name} {}\n", to.display())),
             Way::Scp => self.scp([self.remote(node, account, name), to.into()]),
@@ -217,7 +226,7 @@ impl Clients {
     ///
     /// # Errors
     /// What the client said.
-    pub fn come_in(&self, way: Way, node: usize, account: &str) -> Result<(), String> {
+    pub fn come_in(&self, way: Way, node: usize, account: &str) -> Result<(), HarnessError> {
         match way {
             Way::Sftp => self.sftp(node, account, "pwd\n"),
             // What is there is enough: SCP signs in as SFTP does, and an exec request is seen to be answered.
@@ -247,7 +256,7 @@ impl Clients {
     ///
     /// # Errors
     /// What it said.
-    pub fn sftp(&self, node: usize, account: &str, batch: &str) -> Result<(), String> {
+    pub fn sftp(&self, node: usize, account: &str, batch: &str) -> Result<(), HarnessError> {
         finish(self.spawn_sftp(node, account, batch, &[])?)
     }
 
@@ -255,7 +264,7 @@ impl Clients {
     ///
     /// # Errors
     /// What the system said.
-    pub fn spawn_sftp(&self, node: usize, account: &str, batch: &str, more: &[&str]) -> Result<Child, String> {
+    pub fn spawn_sftp(&self, node: usize, account: &str, batch: &str, more: &[&str]) -> Result<Child, HarnessError> {
         let mut command = self.ssh("sftp");
         // Not `-q`: a refusal would be told as a connection that was closed.
         command.args(["-b", "-", "-P", &SFTP_PORT.to_string()]).args(more);
@@ -263,7 +272,7 @@ impl Clients {
         spawn(command, batch)
     }
 
-    fn scp(&self, from_and_to: [OsString; 2]) -> Result<(), String> {
+    fn scp(&self, from_and_to: [OsString; 2]) -> Result<(), HarnessError> {
         let mut command = self.ssh("scp");
         command.args(["-O", "-P", &SFTP_PORT.to_string()]);
         command.args(from_and_to);
@@ -283,7 +292,14 @@ impl Clients {
         command
     }
 
-    fn curl_file(&self, way: Way, node: usize, account: &str, name: &str, words: &[&OsStr]) -> Result<(), String> {
+    fn curl_file(
+        &self,
+        way: Way,
+        node: usize,
+        account: &str,
+        name: &str,
+        words: &[&OsStr],
+    ) -> Result<(), HarnessError> {
         self.curl(way, node, account, &format!("{}{name}", way.place().1), words)
     }
 
@@ -291,7 +307,7 @@ impl Clients {
     ///
     /// # Errors
     /// What it said; an answer that says no, too.
-    pub fn curl(&self, way: Way, node: usize, account: &str, path: &str, words: &[&OsStr]) -> Result<(), String> {
+    pub fn curl(&self, way: Way, node: usize, account: &str, path: &str, words: &[&OsStr]) -> Result<(), HarnessError> {
         finish(self.spawn_curl(way, node, account, path, words)?)
     }
 
@@ -306,7 +322,7 @@ impl Clients {
         account: &str,
         path: &str,
         words: &[&OsStr],
-    ) -> Result<Child, String> {
+    ) -> Result<Child, HarnessError> {
         let mut command = apart(&["curl", "-q", "-sS", "--fail", "--connect-timeout", "3"]);
         // A peer that is silent is given up as the others give it up.
         command.args(["--speed-limit", "1", "--speed-time", "8", "--ftp-method", "nocwd"]);
@@ -325,8 +341,8 @@ impl Clients {
     }
 }
 
-fn spawn(mut command: Command, input: &str) -> Result<Child, String> {
-    let told = |error: std::io::Error| format!("a client: {error}");
+fn spawn(mut command: Command, input: &str) -> Result<Child, HarnessError> {
+    let told = |error: std::io::Error| harness_error!("a client: {error}");
     command
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
@@ -339,7 +355,7 @@ fn spawn(mut command: Command, input: &str) -> Result<Child, String> {
     Ok(child)
 }
 
-fn finish(mut child: Child) -> Result<(), String> {
+fn finish(mut child: Child) -> Result<(), HarnessError> {
     let until = Instant::now() + CLIENT_MAX;
     loop {
         match child.try_wait() {
@@ -349,13 +365,13 @@ fn finish(mut child: Child) -> Result<(), String> {
                 if let Some(mut err) = child.stderr.take() {
                     drop(std::io::Read::read_to_string(&mut err, &mut said));
                 }
-                return Err(format!("{status}: {}", said.trim()));
+                return Err(harness_error!("{status}: {}", said.trim()));
             }
             Ok(None) if Instant::now() < until => std::thread::sleep(Duration::from_millis(5)),
             _ => {
                 drop(child.kill());
                 drop(child.wait());
-                return Err(format!("it ran for {CLIENT_MAX:?}"));
+                return Err(harness_error!("it ran for {CLIENT_MAX:?}"));
             }
         }
     }

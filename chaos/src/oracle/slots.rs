@@ -3,9 +3,10 @@
 //!
 //! What is done to them is left to the levels.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use argosy_cluster::sim::Dice;
+use parking_lot::{Mutex, MutexGuard};
 
 /// How many registers are in use at once.
 const SLOTS: usize = 3;
@@ -43,7 +44,7 @@ impl Slots {
     }
 
     fn lock(&self) -> MutexGuard<'_, [Slot; SLOTS]> {
-        self.all.lock().unwrap_or_else(PoisonError::into_inner)
+        self.all.lock()
     }
 
     /// One of the registers in use.

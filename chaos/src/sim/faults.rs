@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use argosy_cluster::sim::HarnessError;
 use argosy_cluster::sim::{Dice, World, now, sleep};
 
 use super::limits::{MEMBERSHIP_MAX, SYNC_TAKES};
@@ -189,7 +190,7 @@ fn cut_between(world: &World, apart: impl Fn(u64, u64) -> bool) {
 ///
 /// # Errors
 /// A node that does not start.
-pub async fn heal(world: &World) -> Result<(), String> {
+pub async fn heal(world: &World) -> Result<(), HarnessError> {
     world.net.heal();
     for id in world.ids() {
         world.resume(id);

@@ -1,10 +1,13 @@
 //! One simulated run: a safety phase with faults, then a liveness phase without. One seed derives all of it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_cluster::harness_error;
+use argosy_cluster::sim::HarnessError;
 use argosy_cluster::sim::{self, Dice, Setup, World, now, sleep};
+use parking_lot::Mutex;
 
 use super::clients::Client;
 use super::faults::{self, Fault};
@@ -188,7 +191,7 @@ impl Run {
         let registers = linearizable::check(&operations);
         self.broken.extend(registers.broken);
         self.broken.extend(woken_leader::check(&operations));
-        let mut watched = self.watched.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut watched = self.watched.lock();
         self.broken.append(&mut watched.broken);
         if self.trace {
             let shown = self.broken.iter().flat_map(|broken| broken.operations.clone());
@@ -222,7 +225,7 @@ impl Run {
         (done, course)
     }
 
-    async fn phases(&mut self) -> Result<(), String> {
+    async fn phases(&mut self) -> Result<(), HarnessError> {
         self.form().await?;
         let slots = Slots::new(OPERATIONS_PER_KEY);
         self.clients_come(0, self.plan.pause, &slots);
@@ -264,7 +267,7 @@ impl Run {
     }
 
     /// The first node founds the cluster, the others join it.
-    async fn form(&self) -> Result<(), String> {
+    async fn form(&self) -> Result<(), HarnessError> {
         for id in 1..=self.plan.nodes {
             self.world.net.place(id, id);
             match self.plan.older && id == self.plan.nodes {
@@ -276,20 +279,20 @@ impl Run {
         self.world
             .found(1)
             .await
-            .map_err(|error| format!("founding: {error}"))?;
+            .map_err(|error| harness_error!("founding: {error}"))?;
         for id in 2..=self.plan.nodes {
             faults::finish_joining(&self.world, id).await;
         }
         self.world.net.set_far(self.plan.far);
         if !self.plan.older {
             let raised = self.world.raise_feature_level(1, 2).await;
-            raised.map_err(|error| format!("raising the feature level: {error}"))?;
+            raised.map_err(|error| harness_error!("raising the feature level: {error}"))?;
         }
         Ok(())
     }
 
     /// The last older node gets the newer release; then the feature level goes up.
-    async fn upgrade(&mut self) -> Result<(), String> {
+    async fn upgrade(&mut self) -> Result<(), HarnessError> {
         let older = self.plan.nodes;
         if self.world.ids().contains(&older) {
             self.world.crash(older, false);
@@ -305,7 +308,7 @@ impl Run {
             }
             sleep(Duration::from_millis(100)).await;
         }
-        Err("the feature level could not be raised".to_owned())
+        Err(harness_error!("the feature level could not be raised"))
     }
 
     fn newest_term(&self) -> u64 {
@@ -317,7 +320,7 @@ impl Run {
     }
 
     /// One fault, some time, and its end.
-    async fn one_fault(&mut self) -> Result<(), String> {
+    async fn one_fault(&mut self) -> Result<(), HarnessError> {
         let Some(fault) = self.dice.pick(&self.plan.faults).copied() else {
             sleep(Duration::from_secs(1)).await;
             let leader = self.world.leader().and_then(|id| self.world.sight(id));
@@ -363,7 +366,7 @@ impl Run {
     }
 
     /// Faults are off: every node serves and writes are done, soon.
-    async fn liveness(&mut self) -> Result<(), String> {
+    async fn liveness(&mut self) -> Result<(), HarnessError> {
         faults::heal(&self.world).await?;
         let ended = now();
         let mut took: BTreeMap<u64, Duration> = BTreeMap::new();
@@ -394,7 +397,7 @@ impl Run {
     }
 
     /// All nodes come to the same state, which holds what was acknowledged.
-    async fn settle(&mut self) -> Result<(), String> {
+    async fn settle(&mut self) -> Result<(), HarnessError> {
         let leader = self.world.leaders().last().copied();
         let members = leader.and_then(|id| self.world.sight(id)).map(|sight| sight.members);
         let members = members.ok_or("there is no leader in the end")?;
@@ -408,7 +411,7 @@ impl Run {
         let behind = |world: &World, id: u64| world.sight(id).is_none_or(|sight| sight.applied < upto || sight.aside);
         while members.iter().any(|id| behind(&self.world, *id)) {
             if now() > until {
-                return Err(format!("not all nodes have applied revision {upto} in time"));
+                return Err(harness_error!("not all nodes have applied revision {upto} in time"));
             }
             sleep(Duration::from_millis(20)).await;
         }
@@ -432,12 +435,11 @@ fn settled(world: &World, id: u64) -> Option<Settled> {
 /// The oracle's eye on the nodes.
 async fn watch(world: World, watched: Arc<Mutex<Watched>>) {
     loop {
-        let begun = watched.lock();
-        begun.unwrap_or_else(PoisonError::into_inner).leaders.begin_round();
+        watched.lock().leaders.begin_round();
         for id in world.ids() {
             let Some(sight) = world.sight(id) else { continue };
             let node = format!("node {id}");
-            let mut watched = watched.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut watched = watched.lock();
             let watched = &mut *watched;
             if sight.leads {
                 if sight.term > watched.leaders.newest() {

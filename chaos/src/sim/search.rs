@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use super::{Course, Fault, Plan, Report, run};
 use crate::Word;
@@ -115,7 +116,7 @@ pub fn search(asked: &Asked) -> Found {
     let begun = Instant::now();
     let next = AtomicU64::new(asked.first);
     let found = Mutex::new(Found::default());
-    let lock = || found.lock().unwrap_or_else(PoisonError::into_inner);
+    let lock = || found.lock();
     std::thread::scope(|scope| {
         for _ in 0..asked.threads.max(1) {
             scope.spawn(|| {
@@ -141,7 +142,7 @@ pub fn search(asked: &Asked) -> Found {
             });
         }
     });
-    let mut found = found.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let mut found = found.into_inner();
     found.took = begun.elapsed();
     found.failures.sort_by_key(|(seed, _)| *seed);
     found.doubtful.sort_by_key(|(seed, _)| *seed);

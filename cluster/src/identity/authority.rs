@@ -15,6 +15,25 @@ use zeroize::Zeroizing;
 use super::{ClusterId, limits};
 use crate::{NodeError, NodeId};
 
+/// A certificate that does not identify a node of the cluster.
+#[derive(Debug, Clone, thiserror::Error)]
+pub(crate) enum NodeCertificateError {
+    #[error("not a certificate: {0}")]
+    Parse(#[source] x509_parser::nom::Err<x509_parser::error::X509Error>),
+    #[error("its alternative name is unreadable: {0}")]
+    InvalidName(#[source] x509_parser::error::X509Error),
+    #[error("it has no alternative name")]
+    NoName,
+    #[error("its name {0:?} is not that of a cluster's node")]
+    NotNodeName(String),
+    #[error("it has {0} alternative names, expected one DNS name")]
+    NameCount(usize),
+    #[error("the peer showed no certificate")]
+    Missing,
+    #[error("its certificate is of cluster {named}, not of {cluster}")]
+    OtherCluster { named: ClusterId, cluster: ClusterId },
+}
+
 /// The first and the last year in which certificates are valid: wide, so that a wrong clock locks nobody out. A machine
 /// that has lost its time begins in 1970.
 const VALID_YEARS: (i32, i32) = (1970, 2200);
@@ -147,26 +166,28 @@ pub(crate) fn sign_request(
 }
 
 /// The cluster and the node that a certificate names, or why it names none. Says nothing about who signed it.
-pub(crate) fn node_of_certificate(certificate: &CertificateDer<'_>) -> Result<(ClusterId, NodeId), String> {
-    let (_, parsed) = X509Certificate::from_der(certificate).map_err(|e| format!("not a certificate: {e}"))?;
+pub(crate) fn node_of_certificate(
+    certificate: &CertificateDer<'_>,
+) -> Result<(ClusterId, NodeId), NodeCertificateError> {
+    let (_, parsed) = X509Certificate::from_der(certificate).map_err(NodeCertificateError::Parse)?;
     let names = parsed
         .subject_alternative_name()
-        .map_err(|e| format!("its alternative name is unreadable: {e}"))?
-        .ok_or("it has no alternative name")?;
+        .map_err(NodeCertificateError::InvalidName)?
+        .ok_or(NodeCertificateError::NoName)?;
     match names.value.general_names.as_slice() {
         [GeneralName::DNSName(name)] => {
-            parse_dns_name(name).ok_or_else(|| format!("its name {name:?} is not that of a cluster's node"))
+            parse_dns_name(name).ok_or_else(|| NodeCertificateError::NotNodeName((*name).to_owned()))
         }
-        others => Err(format!(
-            "it has {} alternative names, expected one DNS name",
-            others.len()
-        )),
+        others => Err(NodeCertificateError::NameCount(others.len())),
     }
 }
 
 /// The TLS name of a node.
-pub(crate) fn server_name(cluster: ClusterId, node: NodeId) -> Result<rustls_pki_types::ServerName<'static>, String> {
-    rustls_pki_types::ServerName::try_from(dns_name(cluster, node)).map_err(|e| e.to_string())
+pub(crate) fn server_name(
+    cluster: ClusterId,
+    node: NodeId,
+) -> Result<rustls_pki_types::ServerName<'static>, rustls_pki_types::InvalidDnsNameError> {
+    rustls_pki_types::ServerName::try_from(dns_name(cluster, node))
 }
 
 fn dns_name(cluster: ClusterId, node: NodeId) -> String {

@@ -19,8 +19,27 @@ use serde::{Deserialize, Serialize};
 
 use super::seal::Seal;
 use super::vault::{self, SecretsV1};
-use super::{ClusterId, hex, limits, unhex};
+use super::{ClusterId, limits, unhex};
 use crate::{NodeError, NodeId};
+
+/// An invalid identity file.
+#[derive(Debug, thiserror::Error)]
+enum IdentityFileError {
+    #[error("its first line is not {IDENTITY_HEAD:?}; a newer release may have written it")]
+    UnknownFormat,
+    #[error("the line {0:?} is missing")]
+    MissingLine(String),
+    #[error("expected the line {name:?}, found {line:?}")]
+    UnexpectedLine { name: String, line: String },
+    #[error("the node id: {0}")]
+    NodeId(#[source] std::num::ParseIntError),
+    #[error("the address: {0}")]
+    Address(#[source] std::net::AddrParseError),
+    #[error("cannot read the line {0:?}")]
+    Peer(String),
+    #[error(transparent)]
+    Hex(#[from] super::HexError),
+}
 
 pub(super) const IDENTITY_FILE: &str = "identity";
 const IDENTITY_HEAD: &str = "argosy-identity 1";
@@ -71,8 +90,8 @@ impl Identity {
         let text = String::from_utf8(text).map_err(|_| failed("it is not text".into()))?;
         let certificate = read_certificate(&folder.join(NODE_CERTIFICATE_FILE))?;
         let authority = read_certificate(&folder.join(AUTHORITY_CERTIFICATE_FILE))?;
-        let identity = parse_identity(&text, certificate, authority).map_err(failed)?;
-        let named = super::node_of_certificate(&identity.certificate).map_err(failed)?;
+        let identity = parse_identity(&text, certificate, authority).map_err(|e| failed(e.to_string()))?;
+        let named = super::node_of_certificate(&identity.certificate).map_err(|e| failed(e.to_string()))?;
         if named != (identity.cluster, identity.node) {
             return Err(failed(format!(
                 "{NODE_CERTIFICATE_FILE} belongs to node {} of {}",
@@ -200,7 +219,12 @@ fn print_identity(identity: &Identity) -> String {
         identity.cluster, identity.node, identity.name, identity.peer_address
     );
     for peer in identity.peers.iter().take(limits::KNOWN_PEERS_MAX) {
-        text += &format!("peer {} {} {}\n", peer.node, peer.address, hex(&peer.fingerprint));
+        text += &format!(
+            "peer {} {} {}\n",
+            peer.node,
+            peer.address,
+            hex::encode(peer.fingerprint)
+        );
     }
     text
 }
@@ -209,24 +233,27 @@ fn parse_identity(
     text: &str,
     certificate: CertificateDer<'static>,
     authority: CertificateDer<'static>,
-) -> Result<Identity, String> {
+) -> Result<Identity, IdentityFileError> {
     let mut lines = text.lines();
     if lines.next() != Some(IDENTITY_HEAD) {
-        return Err(format!(
-            "its first line is not {IDENTITY_HEAD:?}; a newer release may have written it"
-        ));
+        return Err(IdentityFileError::UnknownFormat);
     }
     let mut field = |name: &str| {
-        let line = lines.next().ok_or_else(|| format!("the line {name:?} is missing"))?;
+        let line = lines
+            .next()
+            .ok_or_else(|| IdentityFileError::MissingLine(name.to_owned()))?;
         line.strip_prefix(name)
             .and_then(|rest| rest.strip_prefix(' '))
             .map(str::to_owned)
-            .ok_or_else(|| format!("expected the line {name:?}, found {line:?}"))
+            .ok_or_else(|| IdentityFileError::UnexpectedLine {
+                name: name.to_owned(),
+                line: line.to_owned(),
+            })
     };
     let cluster = field("cluster")?.parse()?;
-    let node = NodeId(field("node")?.parse().map_err(|e| format!("the node id: {e}"))?);
+    let node = NodeId(field("node")?.parse().map_err(IdentityFileError::NodeId)?);
     let name = field("name")?;
-    let peer_address = field("address")?.parse().map_err(|e| format!("the address: {e}"))?;
+    let peer_address = field("address")?.parse().map_err(IdentityFileError::Address)?;
     let peers = lines
         .take(limits::KNOWN_PEERS_MAX)
         .map(parse_peer)
@@ -242,8 +269,8 @@ fn parse_identity(
     })
 }
 
-fn parse_peer(line: &str) -> Result<KnownPeer, String> {
-    let bad = || format!("cannot read the line {line:?}");
+fn parse_peer(line: &str) -> Result<KnownPeer, IdentityFileError> {
+    let bad = || IdentityFileError::Peer(line.to_owned());
     match line.split(' ').collect::<Vec<_>>().as_slice() {
         ["peer", node, address, fingerprint] => Ok(KnownPeer {
             node: NodeId(node.parse().map_err(|_| bad())?),

@@ -10,7 +10,7 @@ pub(crate) mod seal;
 pub(crate) mod token;
 pub(crate) mod vault;
 
-pub(crate) use authority::{Authority, NodeKey, node_of_certificate, server_name, sign_request};
+pub(crate) use authority::{Authority, NodeCertificateError, NodeKey, node_of_certificate, server_name, sign_request};
 pub(crate) use folder::{Identity, KnownPeer, check_empty};
 pub(crate) use keyring::{DataKey, KeyRing, UnsealError, new_data_key};
 pub use seal::Passphrase;
@@ -29,7 +29,7 @@ pub(crate) struct ClusterId(pub(crate) [u8; 16]);
 
 impl fmt::Display for ClusterId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&hex(&self.0))
+        f.write_str(&hex::encode(self.0))
     }
 }
 
@@ -40,9 +40,9 @@ impl fmt::Debug for ClusterId {
 }
 
 impl FromStr for ClusterId {
-    type Err = String;
+    type Err = HexError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, HexError> {
         unhex(text).map(Self)
     }
 }
@@ -68,27 +68,22 @@ pub(crate) fn random<const N: usize>() -> Result<[u8; N], NodeError> {
     Ok(bytes)
 }
 
-/// Lower-case hexadecimal digits.
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    use fmt::Write;
-    bytes
-        .iter()
-        .fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
-            let _ = write!(text, "{byte:02x}");
-            text
-        })
+/// Text that is not the expected number of hexadecimal digits.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("expected {digits} hexadecimal digits, found {found:?}")]
+pub struct HexError {
+    digits: usize,
+    found: String,
 }
 
-/// The reverse of [`hex`], for exactly `N` bytes.
-pub(crate) fn unhex<const N: usize>(text: &str) -> Result<[u8; N], String> {
-    if text.len() != N * 2 || !text.bytes().all(|c| c.is_ascii_hexdigit()) {
-        return Err(format!("expected {} hexadecimal digits, found {:?}", N * 2, text));
-    }
-    let mut out = [0; N];
-    for (at, byte) in out.iter_mut().enumerate() {
-        *byte = u8::from_str_radix(&text[at * 2..at * 2 + 2], 16).map_err(|e| e.to_string())?;
-    }
-    Ok(out)
+/// Decodes exactly `N` bytes from hexadecimal.
+pub(crate) fn unhex<const N: usize>(text: &str) -> Result<[u8; N], HexError> {
+    let mut bytes = [0; N];
+    hex::decode_to_slice(text, &mut bytes).map_err(|_| HexError {
+        digits: N * 2,
+        found: text.to_owned(),
+    })?;
+    Ok(bytes)
 }
 
 /// A node name is 1 to 63 letters, digits, `-`, `_` and `.`, and begins with a letter or a digit.

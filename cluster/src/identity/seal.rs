@@ -14,6 +14,27 @@ use zeroize::Zeroizing;
 use super::{limits, random};
 use crate::NodeError;
 
+/// A failure to encrypt or decrypt the key file with a passphrase.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SealError {
+    #[error("it is cut off")]
+    Truncated,
+    #[error("this is not the passphrase that it was sealed under")]
+    WrongPassphrase,
+    #[error("the cipher failed")]
+    Encrypt,
+    #[error("the cipher refused its key")]
+    InvalidKey,
+    #[error(
+        "it asks for {memory} KiB and {passes} passes to derive its key, over the limits of {} and {}",
+        limits::SEAL_MEMORY_KIB_MAX,
+        limits::SEAL_PASSES_MAX
+    )]
+    TooCostly { memory: u32, passes: u32 },
+    #[error("no key can be derived from the passphrase: {0}")]
+    Derive(#[from] argon2::Error),
+}
+
 const SALT_BYTES: usize = 16;
 const HEAD_BYTES: usize = 12 + SALT_BYTES;
 const NONCE_BYTES: usize = 12;
@@ -57,34 +78,31 @@ impl Seal {
             place.copy_from_slice(&cost.to_be_bytes());
         }
         head[12..].copy_from_slice(&random::<SALT_BYTES>()?);
-        Self::derive(head, passphrase).map_err(NodeError)
+        Self::derive(head, passphrase).map_err(|error| NodeError(error.to_string()))
     }
 
     /// Opens what [`close`](Self::close) made; gives the seal too, so that the same one closes what comes after.
-    pub(crate) fn open(passphrase: &Passphrase, sealed: &[u8]) -> Result<(Self, Zeroizing<Vec<u8>>), String> {
-        let cut_off = || "it is cut off".to_owned();
-        let (head, rest) = sealed.split_first_chunk::<HEAD_BYTES>().ok_or_else(cut_off)?;
-        let (nonce, body) = rest.split_first_chunk::<NONCE_BYTES>().ok_or_else(cut_off)?;
+    pub(crate) fn open(passphrase: &Passphrase, sealed: &[u8]) -> Result<(Self, Zeroizing<Vec<u8>>), SealError> {
+        let (head, rest) = sealed.split_first_chunk::<HEAD_BYTES>().ok_or(SealError::Truncated)?;
+        let (nonce, body) = rest.split_first_chunk::<NONCE_BYTES>().ok_or(SealError::Truncated)?;
         let seal = Self::derive(*head, passphrase)?;
         let mut body = Zeroizing::new(body.to_vec());
         let opened = seal
             .cipher()?
             .open_in_place(Nonce::from(nonce), Aad::from(head), &mut body);
         // The file's checksum was right, so it is not damaged.
-        let length = opened
-            .map_err(|_| "this is not the passphrase that it was sealed under")?
-            .len();
+        let length = opened.map_err(|_| SealError::WrongPassphrase)?.len();
         body.truncate(length);
         Ok((seal, body))
     }
 
     /// Seals `secret`.
-    pub(crate) fn close(&self, secret: &[u8]) -> Result<Vec<u8>, String> {
+    pub(crate) fn close(&self, secret: &[u8]) -> Result<Vec<u8>, SealError> {
         let mut body = Zeroizing::new(secret.to_vec());
         let nonce = self
             .cipher()?
             .seal_in_place_append_tag(Aad::from(&self.head), &mut *body)
-            .map_err(|_| "the cipher failed")?;
+            .map_err(|_| SealError::Encrypt)?;
         let mut sealed = Vec::with_capacity(HEAD_BYTES + NONCE_BYTES + body.len());
         sealed.extend_from_slice(&self.head);
         sealed.extend_from_slice(nonce.as_ref());
@@ -92,26 +110,24 @@ impl Seal {
         Ok(sealed)
     }
 
-    fn cipher(&self) -> Result<RandomizedNonceKey, String> {
-        RandomizedNonceKey::new(&AES_256_GCM, &self.key[..]).map_err(|_| "the cipher refused its key".to_owned())
+    fn cipher(&self) -> Result<RandomizedNonceKey, SealError> {
+        RandomizedNonceKey::new(&AES_256_GCM, &self.key[..]).map_err(|_| SealError::InvalidKey)
     }
 
-    fn derive(head: [u8; HEAD_BYTES], passphrase: &Passphrase) -> Result<Self, String> {
+    fn derive(head: [u8; HEAD_BYTES], passphrase: &Passphrase) -> Result<Self, SealError> {
         let cost = |at: usize| u32::from_be_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]);
         let (memory, passes, lanes) = (cost(0), cost(4), cost(8));
         if memory > limits::SEAL_MEMORY_KIB_MAX || passes > limits::SEAL_PASSES_MAX {
-            return Err(format!(
-                "it asks for {memory} KiB and {passes} passes to derive its key, over the limits of {} and {}",
-                limits::SEAL_MEMORY_KIB_MAX,
-                limits::SEAL_PASSES_MAX
-            ));
+            return Err(SealError::TooCostly { memory, passes });
         }
-        let failed = |error: argon2::Error| format!("no key can be derived from the passphrase: {error}");
-        let params = Params::new(memory, passes, lanes, Some(32)).map_err(failed)?;
+
+        let params = Params::new(memory, passes, lanes, Some(32))?;
         let mut key = Zeroizing::new([0_u8; 32]);
-        Argon2::new(Algorithm::Argon2id, Version::V0x13, params)
-            .hash_password_into(&passphrase.0, &head[12..], key.as_mut())
-            .map_err(failed)?;
+        Argon2::new(Algorithm::Argon2id, Version::V0x13, params).hash_password_into(
+            &passphrase.0,
+            &head[12..],
+            key.as_mut(),
+        )?;
         Ok(Self { head, key })
     }
 }
@@ -135,19 +151,19 @@ mod tests {
         let closed = again.close(b"more").unwrap();
         assert_eq!(Seal::open(&passphrase("right"), &closed).unwrap().1.as_slice(), b"more");
         let refused = Seal::open(&passphrase("wrong"), &sealed).err().unwrap();
-        assert!(refused.contains("not the passphrase"), "{refused}");
+        assert!(refused.to_string().contains("not the passphrase"), "{refused}");
     }
 
     #[test]
     fn a_cut_or_absurd_head_is_refused_before_any_work() {
         let sealed = Seal::new(&passphrase("p")).unwrap().close(b"secret").unwrap();
         let refused = |sealed: &[u8]| Seal::open(&passphrase("p"), sealed).err().unwrap();
-        assert!(refused(&sealed[..20]).contains("cut off"));
-        assert!(refused(&sealed[..HEAD_BYTES + 3]).contains("cut off"));
+        assert!(refused(&sealed[..20]).to_string().contains("cut off"));
+        assert!(refused(&sealed[..HEAD_BYTES + 3]).to_string().contains("cut off"));
         for at in [0, 4] {
             let mut greedy = sealed.clone();
             greedy[at] = 0xff;
-            assert!(refused(&greedy).contains("over the limits"));
+            assert!(refused(&greedy).to_string().contains("over the limits"));
         }
     }
 

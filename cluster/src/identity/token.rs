@@ -34,7 +34,7 @@ impl fmt::Debug for JoinToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("JoinToken")
             .field("cluster", &self.cluster)
-            .field("id", &super::hex(&self.id))
+            .field("id", &hex::encode(self.id))
             .field("addresses", &self.addresses)
             .finish_non_exhaustive()
     }

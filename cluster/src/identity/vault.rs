@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use rustls_pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use serde::{Deserialize, Serialize};
 use zeroize::{Zeroize, Zeroizing};
@@ -116,7 +116,7 @@ impl Vault {
 
     /// Keeps a data key: synced to disk first, then usable. Blocks for an fsync.
     pub(crate) fn add_data_key(&self, id: u32, key: &DataKey) -> Result<(), NodeError> {
-        let _changing = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _changing = self.changing.lock();
         let mut secrets = self.lock().clone();
         if secrets.data_keys.contains_key(&id) {
             return Ok(());
@@ -136,7 +136,7 @@ impl Vault {
 
     /// Keeps the authority's key. Blocks for an fsync.
     pub(crate) fn set_authority_key(&self, key: &[u8]) -> Result<(), NodeError> {
-        let _changing = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _changing = self.changing.lock();
         let mut secrets = self.lock().clone();
         if secrets.authority_key.as_deref() == Some(key) {
             return Ok(());
@@ -148,9 +148,9 @@ impl Vault {
         Ok(())
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, SecretsV1> {
+    fn lock(&self) -> parking_lot::MutexGuard<'_, SecretsV1> {
         // A panic while it was held cannot leave a half-written value: every change is one assignment.
-        self.secrets.lock().unwrap_or_else(PoisonError::into_inner)
+        self.secrets.lock()
     }
 }
 
@@ -170,7 +170,10 @@ pub(super) fn write(folder: &Path, secrets: &SecretsV1, seal: Option<&Seal>) -> 
     let clear = clear.map_err(|e| failed(e.to_string()))?;
     let (form, body) = match seal {
         None => (CLEAR, clear),
-        Some(seal) => (SEALED, Zeroizing::new(seal.close(&clear).map_err(failed)?)),
+        Some(seal) => (
+            SEALED,
+            Zeroizing::new(seal.close(&clear).map_err(|e| failed(e.to_string()))?),
+        ),
     };
     let mut bytes = Zeroizing::new(Vec::with_capacity(MAGIC.len() + 1 + body.len() + 4));
     bytes.extend_from_slice(MAGIC);
@@ -212,7 +215,7 @@ fn read(folder: &Path, passphrase: Option<&Passphrase>) -> Result<(SecretsV1, Op
                 .into(),
         )
     })?;
-    let (seal, clear) = Seal::open(passphrase, body).map_err(failed)?;
+    let (seal, clear) = Seal::open(passphrase, body).map_err(|e| failed(e.to_string()))?;
     Ok((decode(&clear)?, Some(seal)))
 }
 

@@ -75,7 +75,7 @@ impl<M: StateMachine> Node<M> {
         let mut search = Search::default();
         loop {
             let leader = self.find_leader(&mut search, deadline).await;
-            let leader = leader.map_err(|reason| Refusal::new(503, reason))?;
+            let leader = leader.map_err(|reason| Refusal::new(503, reason.to_string()))?;
             search.avoid = Some(leader);
             let refusal = if leader == self.id {
                 match self.admit_here(&ask).await {
@@ -244,7 +244,7 @@ pub(super) async fn join(options: &JoinOptions) -> Result<NodeId, NodeError> {
     if fingerprint(&authority) != token.authority {
         return Err(failed("it names another authority than the token"));
     }
-    if node_of_certificate(&certificate).map_err(|e| failed(&e))? != (token.cluster, reply.node) {
+    if node_of_certificate(&certificate).map_err(|e| failed(&e.to_string()))? != (token.cluster, reply.node) {
         return Err(failed("the certificate is not this node's"));
     }
     let identity = Identity {

@@ -5,12 +5,13 @@
 //! whether its leader has heard a quorum within one election timeout.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures_util::StreamExt;
 use futures_util::stream::{FuturesOrdered, unfold};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, timeout};
 
 use super::limits;
@@ -27,7 +28,7 @@ struct UnderWay(Arc<Mutex<VecDeque<Instant>>>);
 
 impl UnderWay {
     fn lock(&self) -> MutexGuard<'_, VecDeque<Instant>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
@@ -76,7 +77,7 @@ fn read(messages: Messages, under_way: UnderWay) -> Replies {
                 }
                 Ok(Ok(None)) if under_way.lock().is_empty() => return None,
                 Ok(Ok(None)) => "the conversation was ended".to_owned(),
-                Ok(Err(why)) => why,
+                Ok(Err(why)) => why.to_string(),
                 Err(_) => {
                     let oldest = under_way.lock().front().copied();
                     if oldest.is_none_or(|since| since.elapsed() < APPEND_MAX) {
@@ -129,7 +130,7 @@ impl<M: StateMachine> Listener<M> {
                     Ok(Some(message)) => self.take(message),
                     Ok(None) => self.ended = true,
                     Err(error) => {
-                        tracing::debug!(error, "a leader's conversation ended");
+                        tracing::debug!(%error, "a leader's conversation ended");
                         return None;
                     }
                 },

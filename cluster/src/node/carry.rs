@@ -3,10 +3,11 @@
 //! Retries, deadlines and what an answer means are left to `forward`.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use parking_lot::MutexGuard;
 use tokio::sync::oneshot;
 
 use super::forward::Attempt;
@@ -75,7 +76,7 @@ impl<M: StateMachine> Node<M> {
     }
 
     fn forwards(&self) -> MutexGuard<'_, Forwards> {
-        self.forwards.lock().unwrap_or_else(PoisonError::into_inner)
+        self.forwards.lock()
     }
 
     /// Proposes what another member forwarded; answers in the same order.

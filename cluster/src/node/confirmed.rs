@@ -5,10 +5,10 @@
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 
@@ -82,18 +82,18 @@ impl Confirmed {
 
     /// A leader that a quorum has confirmed is heard now, or is this node.
     pub(super) fn now(&self) {
-        *self.heard_ms.lock().unwrap_or_else(PoisonError::into_inner) = since_boot_ms();
+        *self.heard_ms.lock() = since_boot_ms();
     }
 
     /// How long ago that was.
     pub(super) fn age(&self) -> Duration {
-        let heard = *self.heard_ms.lock().unwrap_or_else(PoisonError::into_inner);
+        let heard = *self.heard_ms.lock();
         Duration::from_millis(u64::try_from(since_boot_ms().saturating_sub(heard)).unwrap_or(0))
     }
 
     /// Writes it down, durably. Blocks.
     pub(super) fn save(&self) -> io::Result<()> {
-        let heard_ms = *self.heard_ms.lock().unwrap_or_else(PoisonError::into_inner);
+        let heard_ms = *self.heard_ms.lock();
         let now = Now::read();
         let stored = ConfirmedV1 {
             boot: self.boot.clone(),
@@ -158,7 +158,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let confirmed = Confirmed::open(folder.path());
         assert!(confirmed.age() < Duration::from_secs(5));
-        *confirmed.heard_ms.lock().unwrap() -= 3_600_000;
+        *confirmed.heard_ms.lock() -= 3_600_000;
         confirmed.save().unwrap();
         let again = Confirmed::open(folder.path());
         assert!(again.age() >= Duration::from_secs(3_600));

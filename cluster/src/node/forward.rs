@@ -11,6 +11,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::limits;
 use super::messages::ForwardReplyV1;
+use super::route::NoLeaderError;
 use super::route::Search;
 use super::running::Node;
 use crate::envelope::{Answer, AppCommand, Blob, ClusterCommand, Envelope};
@@ -21,21 +22,14 @@ use crate::transport::Lane;
 use crate::{Committed, NodeId, ProposeError, RequestId, StateMachine};
 
 /// Why a command has no answer.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum SubmitError {
     /// Nothing was appended anywhere.
+    #[error("refused, nothing was changed: {0}")]
     Unavailable(String),
     /// It may or may not be applied.
+    #[error("it is not known whether it was done: {0}")]
     Unknown(String),
-}
-
-impl std::fmt::Display for SubmitError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Unavailable(reason) => write!(f, "refused, nothing was changed: {reason}"),
-            Self::Unknown(reason) => write!(f, "it is not known whether it was done: {reason}"),
-        }
-    }
 }
 
 /// What became of one attempt.
@@ -100,8 +94,8 @@ impl<M: StateMachine> Node<M> {
                     search.avoid = Some(leader);
                     self.attempt(leader, &bytes, deadline).await
                 }
-                Err(reason) if uncertain.is_none() => return Err(SubmitError::Unavailable(reason)),
-                Err(reason) => Attempt::NotSent(reason),
+                Err(error) if uncertain.is_none() => return Err(SubmitError::Unavailable(error.to_string())),
+                Err(error) => Attempt::NotSent(error.to_string()),
             };
             let reason = match attempt {
                 Attempt::Replied(ForwardReplyV1::Answer(answer)) => {
@@ -161,7 +155,7 @@ impl<M: StateMachine> Node<M> {
         if let Err(reason) = self.check_quorum_here()
             && !planted::is(Bug::WokenLeaderAnswers)
         {
-            return ForwardReplyV1::Unavailable(reason);
+            return ForwardReplyV1::Unavailable(reason.to_string());
         }
         match self.core.propose(envelope).await {
             Ok(answer) => ForwardReplyV1::Answer(Blob(answer.encode())),
@@ -175,7 +169,7 @@ impl<M: StateMachine> Node<M> {
 
     /// On the leader: refuses what could not be committed anyway, before anything is appended. Consensus itself
     /// knows after one election timeout without a quorum; a connection that ended is known at once.
-    pub(super) fn check_quorum_here(&self) -> Result<(), String> {
+    pub(super) fn check_quorum_here(&self) -> Result<(), NoLeaderError> {
         let metrics = self.core.glance();
         if metrics.role != Role::Leader {
             return Ok(());
@@ -186,13 +180,13 @@ impl<M: StateMachine> Node<M> {
             .filter(|voter| !self.client.is_down(**voter, Lane::Consensus))
             .count();
         if answering < metrics.voters.len() / 2 + 1 {
-            return Err(format!(
-                "no quorum: {answering} of {} voters answer",
-                metrics.voters.len()
-            ));
+            return Err(NoLeaderError::NoQuorum {
+                answering,
+                voters: metrics.voters.len(),
+            });
         }
         if !metrics.quorum {
-            return Err("no quorum: no majority has answered this leader for one election timeout".into());
+            return Err(NoLeaderError::Unconfirmed);
         }
         Ok(())
     }

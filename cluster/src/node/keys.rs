@@ -2,13 +2,14 @@
 //!
 //! Sealing itself is in `identity::keyring`; when a new key is made is decided in `membership`.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use parking_lot::MutexGuard;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
@@ -205,7 +206,7 @@ impl<M: StateMachine> Node<M> {
     }
 
     fn untaken_key(&self) -> MutexGuard<'_, Option<(u32, Vec<NodeId>)>> {
-        self.untaken_key.lock().unwrap_or_else(PoisonError::into_inner)
+        self.untaken_key.lock()
     }
 
     /// Makes a data key and hands it to the voters in `holders`; returns its id once a majority of them, this node

@@ -2,8 +2,8 @@
 //!
 //! Letting machines in is in `admission`; how a key travels is in `keys`.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,6 +21,25 @@ use crate::raft::{CoreError, Metrics, Role};
 use crate::transport::{CallError, Lane, NOT_A_MEMBER};
 use crate::{NodeId, StateMachine};
 
+/// A failure to remove a node from the cluster.
+#[derive(Debug, thiserror::Error)]
+enum RemoveNodeError {
+    #[error("node {0} is not a member")]
+    NotMember(NodeId),
+    #[error("node {0} is the only voter")]
+    OnlyVoter(NodeId),
+    #[error("without it there would be no quorum: {answering} of the {voters} voters that stay answer")]
+    WouldLoseQuorum { answering: usize, voters: usize },
+    #[error("the cluster answered {0:?}; ask again, it goes on from there")]
+    UnexpectedResult(Answer),
+    #[error("{0}; ask again, it goes on from there")]
+    Propose(#[source] CoreError),
+    #[error(transparent)]
+    NewKey(#[from] NodeError),
+    #[error(transparent)]
+    Core(#[from] CoreError),
+}
+
 impl<M: StateMachine> Node<M> {
     /// Brings a change to the leader, wherever that is.
     pub(super) async fn change_membership(self: &Arc<Self>, ask: MembershipAskV1) -> Result<(), NodeError> {
@@ -33,7 +52,10 @@ impl<M: StateMachine> Node<M> {
         let deadline = Instant::now() + limits::MEMBERSHIP_MAX;
         let mut search = Search::default();
         loop {
-            let leader = self.find_leader(&mut search, deadline).await.map_err(failed)?;
+            let leader = self
+                .find_leader(&mut search, deadline)
+                .await
+                .map_err(|e| failed(e.to_string()))?;
             search.avoid = Some(leader);
             let reply = if leader == self.id {
                 self.change_membership_here(ask.clone()).await
@@ -111,7 +133,7 @@ impl<M: StateMachine> Node<M> {
             },
             MembershipAskV1::Remove(node) => match self.remove_here(node, &metrics).await {
                 Ok(()) => MembershipReplyV1::Done,
-                Err(why) => MembershipReplyV1::Failed(why),
+                Err(why) => MembershipReplyV1::Failed(why.to_string()),
             },
         }
     }
@@ -170,27 +192,24 @@ impl<M: StateMachine> Node<M> {
 
     /// The order matters: the new key is with a majority before the node leaves, and is given out to askers only
     /// once it is in force, after the node has left.
-    async fn remove_here(&self, node: NodeId, metrics: &Metrics) -> Result<(), String> {
+    async fn remove_here(&self, node: NodeId, metrics: &Metrics) -> Result<(), RemoveNodeError> {
         let named = self.core.cluster_rows().node_name(node.0).is_some();
         if !metrics.members.contains_key(&node) && !named {
-            return Err(format!("node {node} is not a member"));
+            return Err(RemoveNodeError::NotMember(node));
         }
         let stay: Vec<NodeId> = metrics.voters.iter().copied().filter(|voter| *voter != node).collect();
         if stay.is_empty() {
-            return Err(format!("node {node} is the only voter"));
+            return Err(RemoveNodeError::OnlyVoter(node));
         }
         let answering = self.answering(&stay).await;
         if answering < stay.len() / 2 + 1 {
-            return Err(format!(
-                "without it there would be no quorum: {answering} of the {} voters that stay answer",
-                stay.len()
-            ));
+            return Err(RemoveNodeError::WouldLoseQuorum {
+                answering,
+                voters: stay.len(),
+            });
         }
-        let key_id = self
-            .spread_new_key(&stay, limits::KEYS_MAX)
-            .await
-            .map_err(|e| e.to_string())?;
-        self.core.remove(node).await.map_err(|e| e.to_string())?;
+        let key_id = self.spread_new_key(&stay, limits::KEYS_MAX).await?;
+        self.core.remove(node).await?;
         self.refresh_peers();
         self.command(ClusterCommand::SetDataKey { key_id }).await?;
         self.command(ClusterCommand::ForgetNode { node: node.0 }).await?;
@@ -212,13 +231,11 @@ impl<M: StateMachine> Node<M> {
         }
     }
 
-    async fn command(&self, command: ClusterCommand) -> Result<(), String> {
+    async fn command(&self, command: ClusterCommand) -> Result<(), RemoveNodeError> {
         match self.core.propose_cluster(command).await {
             Ok(Answer::Done { .. } | Answer::Refused(Refusal::NodeUnknown)) => Ok(()),
-            Ok(other) => Err(format!(
-                "the cluster answered {other:?}; ask again, it goes on from there"
-            )),
-            Err(error) => Err(format!("{error}; ask again, it goes on from there")),
+            Ok(other) => Err(RemoveNodeError::UnexpectedResult(other)),
+            Err(error) => Err(RemoveNodeError::Propose(error)),
         }
     }
 
@@ -227,7 +244,7 @@ impl<M: StateMachine> Node<M> {
     pub(super) async fn reconcile_members(&self) -> Result<(), CoreError> {
         let metrics = self.core.metrics();
         if metrics.role != Role::Leader || !metrics.quorum {
-            *self.left_overs.lock().unwrap_or_else(PoisonError::into_inner) = LeftOvers::default();
+            *self.left_overs.lock() = LeftOvers::default();
             return Ok(());
         }
         let Ok(_change) = self.changing.try_lock() else {
@@ -263,7 +280,7 @@ impl<M: StateMachine> Node<M> {
         let named = self.core.cluster_rows().nodes().into_keys();
         let left = named.filter(|node| !metrics.members.contains_key(node)).collect();
         let ripe = {
-            let mut left_overs = self.left_overs.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut left_overs = self.left_overs.lock();
             left_overs.look(now, &left)
         };
         let Some(node) = ripe else { return };

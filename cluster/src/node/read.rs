@@ -13,10 +13,22 @@ use super::route::Search;
 use super::running::Node;
 use super::{ClusterStatus, Member, Standing, limits, serve};
 use crate::envelope::wire::Framed;
-use crate::identity::hex;
 use crate::raft::{CoreError, Metrics, Role, Verdict};
 use crate::transport::Lane;
 use crate::{NodeId, ReadError, StateMachine};
+
+/// A failure to get the read index from the leader.
+#[derive(Debug, thiserror::Error)]
+enum ReadIndexError {
+    #[error("node {leader}: {error}")]
+    Call {
+        leader: NodeId,
+        #[source]
+        error: crate::transport::CallError,
+    },
+    #[error(transparent)]
+    Decode(#[from] crate::CodecError),
+}
 
 impl<M: StateMachine> Node<M> {
     /// See [`Cluster::linearize`](crate::Cluster::linearize).
@@ -27,7 +39,9 @@ impl<M: StateMachine> Node<M> {
             let leader = self
                 .find_leader(&mut search, deadline)
                 .await
-                .map_err(|reason| ReadError { reason })?;
+                .map_err(|error| ReadError {
+                    reason: error.to_string(),
+                })?;
             search.avoid = Some(leader);
             let reason = match self.read_index(leader, deadline).await {
                 Ok(ReadReplyV1::Index(index)) => {
@@ -39,7 +53,7 @@ impl<M: StateMachine> Node<M> {
                     "the leader is changing".to_owned()
                 }
                 Ok(ReadReplyV1::Unavailable(reason)) => return Err(ReadError { reason }),
-                Err(reason) => reason,
+                Err(reason) => reason.to_string(),
             };
             if Instant::now() >= deadline {
                 return Err(ReadError { reason });
@@ -48,7 +62,7 @@ impl<M: StateMachine> Node<M> {
         }
     }
 
-    async fn read_index(&self, leader: NodeId, deadline: Instant) -> Result<ReadReplyV1, String> {
+    async fn read_index(&self, leader: NodeId, deadline: Instant) -> Result<ReadReplyV1, ReadIndexError> {
         if leader == self.id {
             let late = || ReadReplyV1::Unavailable("no quorum confirmed the leader in time".into());
             return Ok(timeout_at(deadline, self.read_index_here())
@@ -60,14 +74,14 @@ impl<M: StateMachine> Node<M> {
             .client
             .call(leader, Lane::Peer, serve::READ, Bytes::new(), within)
             .await;
-        let answer = answer.map_err(|error| format!("node {leader}: {error}"))?;
-        ReadReplyV1::decode(&answer).map_err(|error| error.to_string())
+        let answer = answer.map_err(|error| ReadIndexError::Call { leader, error })?;
+        Ok(ReadReplyV1::decode(&answer)?)
     }
 
     /// What is committed now, confirmed by a quorum, if this node leads.
     pub(super) async fn read_index_here(&self) -> ReadReplyV1 {
         if let Err(reason) = self.check_quorum_here() {
-            return ReadReplyV1::Unavailable(reason);
+            return ReadReplyV1::Unavailable(reason.to_string());
         }
         match self.core.read_index().await {
             Ok(index) => ReadReplyV1::Index(index),
@@ -136,7 +150,7 @@ impl<M: StateMachine> Node<M> {
             replicated: metrics.replicated.clone(),
             members: members.collect::<BTreeMap<_, _>>(),
             feature_level: metrics.feature_level,
-            state_hash: hex(&metrics.state_hash),
+            state_hash: hex::encode(metrics.state_hash),
             log_fsyncs,
             log_fsync_seconds,
             standing: self.standing(&metrics),

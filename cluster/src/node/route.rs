@@ -18,6 +18,23 @@ use crate::raft::Role;
 use crate::transport::{CallError, Lane};
 use crate::{NodeId, StateMachine};
 
+/// The reason why no leader with a quorum is available.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum NoLeaderError {
+    #[error("this node has stopped: {0}")]
+    Failed(String),
+    #[error("this node has stopped")]
+    Stopped,
+    #[error("this node does not know the cluster yet")]
+    UnknownCluster,
+    #[error("no leader was found in time")]
+    Timeout,
+    #[error("no quorum: {answering} of {voters} voters answer")]
+    NoQuorum { answering: usize, voters: usize },
+    #[error("no quorum: no majority has answered this leader for one election timeout")]
+    Unconfirmed,
+}
+
 /// What is known about where the leader is, from one attempt to the next.
 #[derive(Default)]
 pub(super) struct Search {
@@ -30,7 +47,7 @@ pub(super) struct Search {
 impl<M: StateMachine> Node<M> {
     /// The node to ask as the leader. Waits for an election that is under way as long as a majority of the voters
     /// can be reached; otherwise says at once that there is no quorum.
-    pub(super) async fn find_leader(&self, search: &mut Search, deadline: Instant) -> Result<NodeId, String> {
+    pub(super) async fn find_leader(&self, search: &mut Search, deadline: Instant) -> Result<NodeId, NoLeaderError> {
         if let Some(hint) = search.hint.take().filter(|hint| Some(*hint) != search.avoid) {
             return Ok(hint);
         }
@@ -38,11 +55,11 @@ impl<M: StateMachine> Node<M> {
         let mut probed: Option<Instant> = None;
         loop {
             if let Some(reason) = self.core.fatal().reason() {
-                return Err(format!("this node has stopped: {reason}"));
+                return Err(NoLeaderError::Failed(reason.to_string()));
             }
             let metrics = self.core.glance();
             if metrics.role == Role::Stopped {
-                return Err("this node has stopped".into());
+                return Err(NoLeaderError::Stopped);
             }
             // A leader that is not heard any more is asked for a sign of life first, as all others are: a connection to
             // one that is cut off takes far longer to fail.
@@ -54,7 +71,7 @@ impl<M: StateMachine> Node<M> {
             if metrics.voters.is_empty() {
                 // It has just started, or has joined and not yet heard of the cluster.
                 if started.elapsed() >= limits::UNKNOWN_CLUSTER_MAX {
-                    return Err("this node does not know the cluster yet".into());
+                    return Err(NoLeaderError::UnknownCluster);
                 }
             } else if probed.is_none_or(|at| at.elapsed() >= limits::HELLO_MAX) {
                 probed = Some(Instant::now());
@@ -66,7 +83,7 @@ impl<M: StateMachine> Node<M> {
                 }
             }
             if Instant::now() >= deadline {
-                return Err("no leader was found in time".into());
+                return Err(NoLeaderError::Timeout);
             }
             tokio::time::sleep(limits::LEADER_POLL).await;
         }
@@ -74,7 +91,7 @@ impl<M: StateMachine> Node<M> {
 
     /// Asks all voters for a sign of life. An error says that there is no majority of them; otherwise the leader,
     /// if one that answers is known.
-    async fn probe(&self, voters: &BTreeSet<NodeId>) -> Result<Option<NodeId>, String> {
+    async fn probe(&self, voters: &BTreeSet<NodeId>) -> Result<Option<NodeId>, NoLeaderError> {
         let majority = voters.len() / 2 + 1;
         let mut answering = BTreeSet::from_iter(voters.contains(&self.id).then_some(self.id));
         let mut named = BTreeSet::from_iter(self.core.metrics().leader);
@@ -94,11 +111,10 @@ impl<M: StateMachine> Node<M> {
             }
         }
         if answering.len() < majority {
-            return Err(format!(
-                "no quorum: {} of {} voters answer",
-                answering.len(),
-                voters.len()
-            ));
+            return Err(NoLeaderError::NoQuorum {
+                answering: answering.len(),
+                voters: voters.len(),
+            });
         }
         Ok(None)
     }

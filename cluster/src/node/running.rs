@@ -3,11 +3,12 @@
 //! What it does is in the other files of this folder.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use openraft_rt_tokio::TokioRuntime;
+use parking_lot::Mutex;
 use tokio::runtime::{Handle, Runtime};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
@@ -228,7 +229,7 @@ impl<M: StateMachine> Running<M> {
 
     /// See [`Cluster::stop`](crate::Cluster::stop).
     pub(super) async fn stop(&self) {
-        let Some(ends) = self.ends.lock().unwrap_or_else(PoisonError::into_inner).take() else {
+        let Some(ends) = self.ends.lock().take() else {
             return;
         };
         membership::hand_over_before_stop(&self.node, limits::HAND_OVER_MAX).await;
@@ -301,7 +302,7 @@ impl<M: StateMachine> Node<M> {
     /// Brings the table of peers up to date with the membership.
     pub(super) fn refresh_peers(&self) {
         // First: of two who refresh at a time the later one has the newer membership.
-        let mut learned = self.learned.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut learned = self.learned.lock();
         let metrics = self.core.metrics();
         let mut table: PeerTable = metrics
             .members
@@ -342,7 +343,7 @@ impl<M: StateMachine> Node<M> {
 
     /// Members that another member named. They count while this node hears no leader: one of them may lead.
     pub(super) fn learn_members(&self, members: &[KnownPeer]) {
-        *self.learned.lock().unwrap_or_else(PoisonError::into_inner) = members.to_vec();
+        *self.learned.lock() = members.to_vec();
         self.refresh_peers();
     }
 
@@ -359,13 +360,13 @@ impl<M: StateMachine> Node<M> {
 
     /// A leader that has heard a quorum has spoken.
     pub(super) fn confirmed_leader_was_heard(&self) {
-        *self.confirmed_heard.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        *self.confirmed_heard.lock() = Some(Instant::now());
         self.confirmed_before.now();
     }
 
     /// Whether that was within one election timeout.
     pub(super) fn heard_confirmed_lately(&self) -> bool {
-        let heard = *self.confirmed_heard.lock().unwrap_or_else(PoisonError::into_inner);
+        let heard = *self.confirmed_heard.lock();
         heard.is_some_and(|heard| heard.elapsed() < self.election_max)
     }
 

@@ -85,7 +85,7 @@ impl Product {
         let answer = task
             .await
             .map_err(|e| Refusal::new(500, format!("the answer was given up: {e}")))?;
-        answer.map_err(|text| Refusal::new(422, text))
+        answer.map_err(|text| Refusal::new(422, text.to_string()))
     }
 
     /// Tells the product of this node, and waits until it has heard.

@@ -92,10 +92,10 @@ impl PeerService for Named {
         from: NodeId,
         route: &'a str,
         request: Bytes,
-    ) -> Pin<Box<dyn Future<Output = Result<Bytes, String>> + Send + 'a>> {
+    ) -> Pin<Box<dyn Future<Output = Result<Bytes, PeerServiceError>> + Send + 'a>> {
         Box::pin(async move {
             match route {
-                "fail" => return Err("as asked".to_owned()),
+                "fail" => return Err("as asked".into()),
                 "wait" => std::future::pending().await,
                 _ => {}
             }

@@ -1,5 +1,6 @@
 //! What a node that is being mended was told to apply: kept in order, bounded, until the state comes that it belongs to.
 
+use super::mend::RepairError;
 use super::types::LogEntry;
 use crate::limits::{MEND_BYTES_MAX, MEND_ENTRIES_MAX};
 use openraft::entry::EntryPayload;
@@ -28,11 +29,11 @@ impl Aside {
     }
 
     /// The entries after `index`, up to `given`; an error where some are missing.
-    pub(super) fn after(&mut self, index: u64, given: u64) -> Result<Vec<LogEntry>, String> {
+    pub(super) fn after(&mut self, index: u64, given: u64) -> Result<Vec<LogEntry>, RepairError> {
         if given <= index {
             return Ok(Vec::new());
         }
-        let missing = || format!("not all entries from {index} to {given} were remembered meanwhile");
+        let missing = || RepairError::MissingEntries { index, given };
         if self.overflowed {
             return Err(missing());
         }

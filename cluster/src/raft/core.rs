@@ -3,8 +3,8 @@
 //! Forwarding, retries and callers' deadlines are left to `node`.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader, Lineari
 use openraft::storage::RaftLogStorage;
 use openraft::type_config::TypeConfigExt;
 use openraft::{AsyncRuntime, Raft, ReadPolicy};
+use parking_lot::Mutex;
 
 use super::fatal::Fatal;
 use super::keep::AppliedStore;
@@ -362,7 +363,7 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
     }
 
     fn leader_was_heard(&self) {
-        *self.inner.leader_heard.lock().unwrap_or_else(PoisonError::into_inner) = Some(TypeConfig::<RT>::now());
+        *self.inner.leader_heard.lock() = Some(TypeConfig::<RT>::now());
     }
 
     /// Begins to receive a snapshot: the transport writes its bytes into the sink, finishes it and gives the result
@@ -413,7 +414,7 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
     pub async fn snapshot(&self) -> Result<(), CoreError> {
         let stopped = |reason: String| CoreError::Stopped { reason };
         let hurrying = self.on_machine(|machine| machine.hurry_snapshot());
-        hurrying.await.map_err(stopped)?;
+        hurrying.await.map_err(|error| stopped(error.to_string()))?;
         let asked = self.inner.raft.trigger().snapshot().await;
         asked.map_err(|error| stopped(error.to_string()))
     }

@@ -3,7 +3,7 @@
 use std::fs;
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::thread::{self, ThreadId};
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use bytes::Bytes;
 use openraft::storage::RaftStateMachine;
 use openraft::type_config::TypeConfigExt;
 use openraft_rt_tokio::TokioRuntime;
+use parking_lot::Mutex;
 
 use super::machine::Machine;
 use super::types::SnapshotMeta;
@@ -360,7 +361,7 @@ impl AppliedStore for Watched {
     }
 
     fn begin(&self) -> io::Result<Box<dyn Replacement>> {
-        *self.begun_by.lock().unwrap() = Some(thread::current().id());
+        *self.begun_by.lock() = Some(thread::current().id());
         self.store.begin()
     }
 
@@ -393,7 +394,7 @@ fn the_state_that_a_leader_sends_is_read_on_no_thread_of_consensus() {
         let meta = SnapshotMeta::default();
         let installed = RaftStateMachine::<TypeConfig<TokioRuntime>>::install_snapshot(&mut machine, &meta, snapshot);
         installed.await.unwrap();
-        let begun_by = applied.begun_by.lock().unwrap().unwrap();
+        let begun_by = applied.begun_by.lock().unwrap();
         assert_ne!(begun_by, thread::current().id());
     });
 }

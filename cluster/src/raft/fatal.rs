@@ -3,8 +3,10 @@
 //! Stopping is left to `node`: it waits here and ends the process.
 
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::task::{Poll, Waker};
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// Shared by everything that can find out that the node must stop. Clones are the same latch.
 #[derive(Clone, Default)]
@@ -54,6 +56,6 @@ impl Fatal {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+        self.0.lock()
     }
 }

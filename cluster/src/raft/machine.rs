@@ -3,7 +3,7 @@
 //! What an entry means is in `replica`; where state and snapshots are kept is left to `store`.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use futures_util::future::BoxFuture;
@@ -11,12 +11,14 @@ use futures_util::{Stream, TryStreamExt};
 use openraft::entry::EntryPayload;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{AsyncRuntime, RaftSnapshotBuilder};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::agreement::{Checkpoints, Hash};
 use super::aside::Aside;
 use super::convert;
 use super::fatal::Fatal;
 use super::keep::{AppliedStore, Frozen, Replacement};
+use super::mend::RepairError;
 use super::pace::Pace;
 use super::replica::{Replica, RowChange, Rows, on_disk};
 use super::signal::Signal;
@@ -87,7 +89,7 @@ impl<M: StateMachine> Published<M> {
     }
 
     fn checkpoints(&self) -> MutexGuard<'_, Checkpoints> {
-        self.checkpoints.lock().unwrap_or_else(PoisonError::into_inner)
+        self.checkpoints.lock()
     }
 
     pub(super) fn revision(&self) -> &Signal {
@@ -151,7 +153,7 @@ impl<M: StateMachine> Machine<M> {
     }
 
     fn replica(&mut self) -> &mut Replica<M> {
-        self.replica.get_mut().unwrap_or_else(PoisonError::into_inner)
+        self.replica.get_mut()
     }
 
     /// Stores, publishes, answers: in this order, so that whoever has an answer can read its effect here.
@@ -214,21 +216,21 @@ impl<M: StateMachine> Machine<M> {
     }
 
     /// Puts a state that is right in place, and applies what came meanwhile.
-    pub(super) fn mend(&mut self, taken: Taken<M>, data: &SnapshotData) -> Result<(), String> {
+    pub(super) fn mend(&mut self, taken: Taken<M>, data: &SnapshotData) -> Result<(), RepairError> {
         let Taken { head, mut right, rows } = taken;
         let Some(aside) = &mut self.aside else {
-            return Err("this node is not being mended".to_owned());
+            return Err(RepairError::NotRepairing);
         };
         let entries = aside.after(right.revision(), self.given)?;
         let mut changes = Vec::new();
         for entry in &entries {
             let index = entry.log_id.index;
             if let Err(error) = right.apply(entry, &mut changes) {
-                return Err(cannot_apply(&self.fatal, index, &error).to_string());
+                return Err(cannot_apply(&self.fatal, index, &error).into());
             }
         }
-        self.snapshots.adopt(&head, data).map_err(|error| error.to_string())?;
-        rows.finish().map_err(|error| error.to_string())?;
+        self.snapshots.adopt(&head, data)?;
+        rows.finish()?;
         self.applied.apply(changes);
         self.aside = None;
         *self.replica() = right;

@@ -4,7 +4,7 @@
 //! The verdict is in `agreement`; what the state machine does meanwhile, in `machine`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
@@ -21,6 +21,39 @@ use super::{CoreError, Metrics, Role};
 use crate::envelope::wire::{Framed, MendAskV1, MendHeadV1, MendReplyV1, StateReportV1};
 use crate::limits::{MEND_WAIT_MAX, MENDS_MAX, SNAPSHOT_SEND_MAX};
 use crate::{NodeId, StateMachine};
+
+/// A failure to repair diverged state, or to send this node's state for a repair.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum RepairError {
+    #[error(transparent)]
+    Stopped(#[from] MachineStoppedError),
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+    #[error(transparent)]
+    Codec(#[from] crate::CodecError),
+    #[error(transparent)]
+    Send(#[from] super::network::CallError),
+    #[error("the state that differs could not be kept: {0}")]
+    Quarantine(#[source] std::io::Error),
+    #[error("no member that is right has sent its state")]
+    NoSource,
+    #[error("this node does not know that state at log index {0}")]
+    UnknownState(u64),
+    #[error("this node has not applied log index {0} yet")]
+    NotApplied(u64),
+    #[error("node {0} is not a member")]
+    NotMember(crate::NodeId),
+    #[error("this node is not being mended")]
+    NotRepairing,
+    #[error("not all entries from {index} to {given} were remembered meanwhile")]
+    MissingEntries { index: u64, given: u64 },
+}
+
+/// The state machine task is no longer running.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+pub struct MachineStoppedError(Box<dyn std::error::Error + Send + Sync>);
 
 /// What a node knows of how its state and its disk stand, besides consensus.
 #[derive(Debug, Default)]
@@ -182,15 +215,15 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
             return;
         }
         if let Err(reason) = self.try_mend(minority, metrics).await {
-            tracing::warn!(reason, "this node was not mended yet; trying again");
+            tracing::warn!(%reason, "this node was not mended yet; trying again");
         }
     }
 
-    async fn try_mend(&self, minority: &Minority, metrics: &Metrics) -> Result<(), String> {
+    async fn try_mend(&self, minority: &Minority, metrics: &Metrics) -> Result<(), RepairError> {
         let bad = self.on_machine(|machine| machine.step_aside()).await?;
         if let Some(bad) = bad {
             let kept = self.inner.snapshots.set_aside(bad).await;
-            kept.map_err(|error| format!("the state that differs could not be kept: {error}"))?;
+            kept.map_err(RepairError::Quarantine)?;
         }
         for right in &minority.right {
             let Some(record) = metrics.members.get(right) else {
@@ -218,45 +251,44 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
                 }
             }
         }
-        Err("no member that is right has sent its state".to_owned())
+        Err(RepairError::NoSource)
     }
 
     /// A member whose state differs asks for this node's.
     pub(super) async fn give_state(&self, ask: MendAskV1) -> MendReplyV1 {
         match self.try_give_state(&ask).await {
             Ok(()) => MendReplyV1::Sent,
-            Err(reason) => MendReplyV1::Refused(reason),
+            Err(reason) => MendReplyV1::Refused(reason.to_string()),
         }
     }
 
-    async fn try_give_state(&self, ask: &MendAskV1) -> Result<(), String> {
+    async fn try_give_state(&self, ask: &MendAskV1) -> Result<(), RepairError> {
         let (checkpoints, now) = self.inner.published.hashes();
         let right = checkpoints
             .iter()
             .chain([&now])
             .any(|known| *known == (ask.index, ask.hash));
         if !right {
-            return Err(format!("this node does not know that state at log index {}", ask.index));
+            return Err(RepairError::UnknownState(ask.index));
         }
         if !self.wait_applied(ask.applied, MEND_WAIT_MAX).await {
-            return Err(format!("this node has not applied log index {} yet", ask.applied));
+            return Err(RepairError::NotApplied(ask.applied));
         }
         let metrics = self.metrics();
         let record = metrics.members.get(&ask.node).cloned();
         let peer = Peer {
             id: ask.node,
-            record: record.ok_or_else(|| format!("node {} is not a member", ask.node))?,
+            record: record.ok_or(RepairError::NotMember(ask.node))?,
         };
         let state = self.on_machine(|machine| machine.freeze()).await?;
-        let written = self.inner.snapshots.write(state).await;
-        let data = written.map_err(|error| error.to_string())?;
+        let data = self.inner.snapshots.write(state).await?;
         let head = MendHeadV1 {}.encode();
         let sent = self
             .inner
             .reach
             .send_snapshot(peer, head, data, SNAPSHOT_SEND_MAX)
             .await;
-        sent.map(drop).map_err(|error| error.to_string())
+        sent.map(drop).map_err(RepairError::Send)
     }
 
     /// The state of a member that is right has come whole.
@@ -275,7 +307,10 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
         };
         let taken = taken.map_err(refused)?;
         let mended = self.on_machine(move |machine| machine.mend(taken, &data)).await;
-        mended.and_then(|mended| mended).map_err(refused)?;
+        mended
+            .map_err(RepairError::from)
+            .flatten()
+            .map_err(|error| refused(error.to_string()))?;
         self.standing().aside = false;
         tracing::info!("this node has the majority's state again");
         Ok(())
@@ -283,27 +318,27 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
 
     /// Plants a difference in the state of this node.
     #[cfg(test)]
-    pub async fn corrupt(&self, key: Vec<u8>, value: Vec<u8>) -> Result<(), String> {
+    pub async fn corrupt(&self, key: Vec<u8>, value: Vec<u8>) -> Result<(), RepairError> {
         let corrupting = self.on_machine(move |machine| machine.corrupt(&key, &value));
-        corrupting.await?.map_err(|error| error.to_string())
+        Ok(corrupting.await??)
     }
 
     pub(super) fn on_machine<T: Send + 'static>(
         &self,
         step: impl FnOnce(&mut Machine<M>) -> T + Send + 'static,
-    ) -> BoxFuture<'static, Result<T, String>> {
+    ) -> BoxFuture<'static, Result<T, MachineStoppedError>> {
         let raft = self.inner.raft.clone();
         Box::pin(async move {
             let running = raft.with_state_machine(move |machine: &mut Machine<M>| {
                 let done = step(machine);
                 Box::pin(async move { done })
             });
-            running.await.map_err(|error| error.to_string())
+            running.await.map_err(|error| MachineStoppedError(error.into()))
         })
     }
 
-    pub(super) fn standing(&self) -> std::sync::MutexGuard<'_, Standing> {
-        self.inner.standing.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn standing(&self) -> parking_lot::MutexGuard<'_, Standing> {
+        self.inner.standing.lock()
     }
 }
 

@@ -3,7 +3,6 @@
 //! What is made of it is left to `node`.
 
 use std::collections::BTreeSet;
-use std::sync::PoisonError;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::metrics::RaftMetrics;
@@ -42,7 +41,7 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
             }
             Role::Stopped => false,
             _ => {
-                let heard = *self.inner.leader_heard.lock().unwrap_or_else(PoisonError::into_inner);
+                let heard = *self.inner.leader_heard.lock();
                 raft.current_leader.is_some() && heard.is_some_and(|heard| heard.elapsed() < lease)
             }
         }

@@ -94,55 +94,45 @@ impl CoreConfig {
 }
 
 /// Why the core did not do what it was asked.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CoreError {
     /// This node does not lead; nothing was appended. Ask `leader`, when one is known.
+    #[error("{}", .leader.map_or("no leader is known".to_owned(), |leader| format!("node {leader} leads, not this node")))]
     NotLeader {
         /// The leader, as this node knows it.
         leader: Option<NodeId>,
     },
     /// Refused before anything was appended: a later try is safe.
+    #[error("refused, nothing was changed: {reason}")]
     Unavailable {
         /// What is missing.
         reason: String,
     },
     /// Appended, then lost sight of: it may or may not be applied.
+    #[error("it is not known whether it was applied: {reason}")]
     Unknown {
         /// What broke the wait.
         reason: String,
     },
     /// The membership cannot be changed like that now; nothing was appended.
+    #[error("the membership was not changed: {reason}")]
     Membership {
         /// Why.
         reason: String,
     },
     /// A message from another node could not be understood.
+    #[error("a message from another node cannot be understood: {reason}")]
     Message {
         /// Why.
         reason: String,
     },
     /// The core has stopped. Whether a proposal under way was applied is not known.
+    #[error("the consensus of this node has stopped: {reason}")]
     Stopped {
         /// Why.
         reason: String,
     },
 }
-
-impl std::fmt::Display for CoreError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::NotLeader { leader: Some(leader) } => write!(f, "node {leader} leads, not this node"),
-            Self::NotLeader { leader: None } => f.write_str("no leader is known"),
-            Self::Unavailable { reason } => write!(f, "refused, nothing was changed: {reason}"),
-            Self::Unknown { reason } => write!(f, "it is not known whether it was applied: {reason}"),
-            Self::Membership { reason } => write!(f, "the membership was not changed: {reason}"),
-            Self::Message { reason } => write!(f, "a message from another node cannot be understood: {reason}"),
-            Self::Stopped { reason } => write!(f, "the consensus of this node has stopped: {reason}"),
-        }
-    }
-}
-
-impl std::error::Error for CoreError {}
 
 /// What a node is in the consensus at this moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -84,24 +84,15 @@ pub struct Peer {
 }
 
 /// Why a call to another node has no answer.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
     /// It cannot be reached: no connection, or it refuses us. Consensus waits a little longer before the next call.
+    #[error("unreachable: {0}")]
     Unreachable(String),
     /// The call broke or took too long; it may or may not have arrived.
+    #[error("broken: {0}")]
     Broken(String),
 }
-
-impl std::fmt::Display for CallError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Unreachable(reason) => write!(f, "unreachable: {reason}"),
-            Self::Broken(reason) => write!(f, "broken: {reason}"),
-        }
-    }
-}
-
-impl std::error::Error for CallError {}
 
 /// Appends on their way to one node.
 pub type Appends = BoxStream<'static, Bytes>;

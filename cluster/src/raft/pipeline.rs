@@ -4,7 +4,7 @@
 //! the bytes is left to the transport; what to send and what an answer means, to openraft.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
@@ -12,6 +12,7 @@ use futures_util::{Stream, StreamExt};
 use openraft::AsyncRuntime;
 use openraft::errors::{NetworkError, RPCError};
 use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Semaphore, oneshot};
 
 use super::convert;
@@ -38,7 +39,7 @@ struct Shared {
 
 impl Shared {
     fn ranges(&self) -> MutexGuard<'_, VecDeque<(Option<LogId>, Option<LogId>)>> {
-        self.ranges.lock().unwrap_or_else(PoisonError::into_inner)
+        self.ranges.lock()
     }
 }
 

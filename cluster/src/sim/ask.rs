@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use openraft::AsyncRuntime;
 
+use super::HarnessError;
 use super::member::Member;
 use super::scoped::{Scope, Scoped};
 use super::world::{World, record};
@@ -184,7 +185,7 @@ impl World {
     ///
     /// # Errors
     /// Why it is not.
-    pub async fn found(&self, id: u64) -> Result<(), String> {
+    pub async fn found(&self, id: u64) -> Result<(), HarnessError> {
         self.change(id, |member| member.found(record(id))).await
     }
 
@@ -192,7 +193,7 @@ impl World {
     ///
     /// # Errors
     /// Why it is not.
-    pub async fn add_learner(&self, at: u64, id: u64) -> Result<(), String> {
+    pub async fn add_learner(&self, at: u64, id: u64) -> Result<(), HarnessError> {
         self.change(at, |member| member.add_learner(NodeId(id), record(id)))
             .await
     }
@@ -201,7 +202,7 @@ impl World {
     ///
     /// # Errors
     /// Why it has none.
-    pub async fn promote(&self, at: u64, id: u64) -> Result<(), String> {
+    pub async fn promote(&self, at: u64, id: u64) -> Result<(), HarnessError> {
         self.change(at, |member| member.promote(NodeId(id))).await
     }
 
@@ -209,7 +210,7 @@ impl World {
     ///
     /// # Errors
     /// Why it is not removed.
-    pub async fn remove(&self, at: u64, id: u64) -> Result<(), String> {
+    pub async fn remove(&self, at: u64, id: u64) -> Result<(), HarnessError> {
         self.change(at, |member| member.remove(NodeId(id))).await
     }
 
@@ -217,7 +218,7 @@ impl World {
     ///
     /// # Errors
     /// Why not.
-    pub async fn transfer_leadership(&self, at: u64, to: u64) -> Result<(), String> {
+    pub async fn transfer_leadership(&self, at: u64, to: u64) -> Result<(), HarnessError> {
         self.change(at, |member| member.transfer_leadership(NodeId(to))).await
     }
 
@@ -225,7 +226,7 @@ impl World {
     ///
     /// # Errors
     /// Why not.
-    pub async fn snapshot(&self, at: u64) -> Result<(), String> {
+    pub async fn snapshot(&self, at: u64) -> Result<(), HarnessError> {
         self.change(at, |member| member.snapshot()).await
     }
 
@@ -233,7 +234,7 @@ impl World {
     ///
     /// # Errors
     /// Why not.
-    pub async fn raise_feature_level(&self, at: u64, level: u32) -> Result<(), String> {
+    pub async fn raise_feature_level(&self, at: u64, level: u32) -> Result<(), HarnessError> {
         let command = Envelope::Cluster(ClusterCommand::SetFeatureLevel { level }).encode();
         let asked = self.change(at, |member| {
             let proposing = member.propose(command);
@@ -246,10 +247,10 @@ impl World {
         &self,
         at: u64,
         work: impl FnOnce(Arc<dyn Member>) -> futures_util::future::BoxFuture<'static, Result<(), CoreError>>,
-    ) -> Result<(), String> {
+    ) -> Result<(), HarnessError> {
         match self.here(at, Duration::from_secs(10), work).await {
-            Ok(done) => done.map_err(|error| error.to_string()),
-            Err(Unheard::NotSent(reason) | Unheard::Broken(reason)) => Err(reason),
+            Ok(done) => done.map_err(HarnessError::new),
+            Err(Unheard::NotSent(reason) | Unheard::Broken(reason)) => Err(reason.into()),
         }
     }
 }

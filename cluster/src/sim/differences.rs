@@ -30,7 +30,7 @@ async fn corrupt(world: &Trial, id: u64, place: u64, operation: u64) {
 }
 
 fn kept_copies(world: &Trial, id: u64) -> usize {
-    world.disk(id).unwrap().snapshots.different.lock().unwrap().len()
+    world.disk(id).unwrap().snapshots.different.lock().len()
 }
 
 async fn until(what: &str, done: impl Fn() -> bool) {

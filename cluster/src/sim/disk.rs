@@ -2,8 +2,10 @@
 //! start rebuilds it from snapshot and log.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::envelope::wire::StateHeadV1;
 use crate::raft::memory_log::MemoryLog;
@@ -112,7 +114,7 @@ impl MemorySnapshots {
     }
 
     fn lock(&self) -> MutexGuard<'_, Kept> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+        self.kept.lock()
     }
 }
 
@@ -135,7 +137,7 @@ impl Snapshots for MemorySnapshots {
     }
 
     fn set_aside(&self, state: Frozen) -> Writing {
-        let mut different = self.different.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut different = self.different.lock();
         different.push(state.head);
         Box::pin(std::future::ready(Ok(SnapshotData::Memory(Default::default()))))
     }
@@ -194,7 +196,7 @@ impl MemoryStore {
     }
 
     fn lock(&self) -> MutexGuard<'_, Rows> {
-        self.values.lock().unwrap_or_else(PoisonError::into_inner)
+        self.values.lock()
     }
 }
 

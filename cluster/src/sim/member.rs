@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 
+use super::HarnessError;
 use super::disk::{Disk, MemoryStore};
 use super::net::Link;
 use super::scoped::Scoped;
@@ -142,22 +143,22 @@ impl<M: StateMachine> Member for Core<Scoped, M> {
 }
 
 /// Starts a node; one per machine type, so that nodes of several releases live side by side.
-pub(super) type Starter = fn(CoreConfig, Link, Disk) -> BoxFuture<'static, Result<Arc<dyn Member>, String>>;
+pub(super) type Starter = fn(CoreConfig, Link, Disk) -> BoxFuture<'static, Result<Arc<dyn Member>, HarnessError>>;
 
 /// The [`Starter`] of machine `M`.
 pub(super) fn start<M: StateMachine>(
     config: CoreConfig,
     link: Link,
     disk: Disk,
-) -> BoxFuture<'static, Result<Arc<dyn Member>, String>> {
+) -> BoxFuture<'static, Result<Arc<dyn Member>, HarnessError>> {
     Box::pin(async move {
         let store = MemoryStore::new(on_disk::<M>);
         let state = StateParts {
-            recovered: disk.recover(&store, on_disk::<M>).map_err(|error| error.to_string())?,
+            recovered: disk.recover(&store, on_disk::<M>).map_err(HarnessError::new)?,
             applied: Arc::new(store),
             snapshots: Arc::new(disk.snapshots),
         };
         let core = Core::<Scoped, M>::start(config, link, disk.log, state, Fatal::default()).await;
-        Ok(Arc::new(core.map_err(|error| error.to_string())?) as Arc<dyn Member>)
+        Ok(Arc::new(core.map_err(HarnessError::new)?) as Arc<dyn Member>)
     })
 }

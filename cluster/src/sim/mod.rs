@@ -42,15 +42,52 @@ pub use net::Net;
 use scoped::{Scoped, panics};
 pub use world::{Setup, World};
 
+/// A failed step of a test harness. The message goes into the report of the run.
+#[derive(Debug, Clone, Default, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct HarnessError(String);
+
+impl HarnessError {
+    /// Creates an error from a message or from another error.
+    pub fn new(message: impl std::fmt::Display) -> Self {
+        Self(message.to_string())
+    }
+
+    /// Returns whether the message contains `text`. Use it for the output of external programs.
+    pub fn contains(&self, text: &str) -> bool {
+        self.0.contains(text)
+    }
+}
+
+impl From<String> for HarnessError {
+    fn from(message: String) -> Self {
+        Self(message)
+    }
+}
+
+impl From<&str> for HarnessError {
+    fn from(message: &str) -> Self {
+        Self::new(message)
+    }
+}
+
+/// Creates a [`HarnessError`](crate::sim::HarnessError) from format arguments.
+#[macro_export]
+macro_rules! harness_error {
+    ($($argument:tt)*) => {
+        $crate::sim::HarnessError::from(format!($($argument)*))
+    };
+}
+
 /// Runs `work` on simulated time to its end.
 ///
 /// # Errors
 /// What `work` says, or that one of its tasks panicked.
-pub fn run<T>(seed: u64, work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+pub fn run<T>(seed: u64, work: impl Future<Output = Result<T, HarnessError>>) -> Result<T, HarnessError> {
     let mut runtime = Scoped::with_seed(seed);
     let done = runtime.block_on(work);
     match panics().first() {
-        Some(panic) => Err(format!("a task panicked: {panic}")),
+        Some(panic) => Err(crate::harness_error!("a task panicked: {panic}")),
         None => done,
     }
 }

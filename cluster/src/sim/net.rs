@@ -2,7 +2,7 @@
 //! sockets.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::unfold;
 use futures_util::{FutureExt, StreamExt};
 use openraft::AsyncRuntime;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use super::dice::Dice;
@@ -62,7 +63,7 @@ impl Net {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(super) fn node_is_up(&self, id: u64, member: Arc<dyn Member>, scope: Scope) {

@@ -4,13 +4,14 @@
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use openraft::AsyncRuntime;
 use openraft::OptionalSend;
 use openraft_rt_sim::SimRuntime;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::clock::{Clock, LocalInstant};
 
@@ -59,14 +60,14 @@ struct Held<F>(Mutex<Option<Pin<Box<F>>>>);
 
 impl<F: Send> Slot for Held<F> {
     fn clear(&self) {
-        let future = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let future = self.0.lock().take();
         drop(future);
     }
 }
 
 impl Scope {
     fn lock(&self) -> MutexGuard<'_, Tasks> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// The clock of the node whose task runs now.
@@ -149,7 +150,7 @@ impl<F: Future> Future for InScope<F> {
             }
         }
         let before = CURRENT.replace(Some(self.scope.clone()));
-        let mut slot = self.held.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slot = self.held.0.lock();
         let polled = catch_unwind(AssertUnwindSafe(|| match slot.as_mut() {
             Some(future) => future.as_mut().poll(context),
             None => Poll::Pending,

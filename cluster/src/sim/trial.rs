@@ -4,19 +4,22 @@
 //! go on.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::AsyncRuntime;
 use openraft_rt::Instant as _;
+use parking_lot::Mutex;
 
+use super::HarnessError;
 use super::dice::Dice;
 use super::ledger::{HISTORY_KEPT, Ledger, history_key, history_value};
 use super::net::Net;
 use super::scoped::Scoped;
 use super::world::{Setup, World, record};
 use crate::envelope::{Answer, AppCommand, Envelope};
+use crate::harness_error;
 use crate::raft::{Core, CoreError, MACHINE_ROWS, Role};
 use crate::{NodeId, RequestId, StateMachine};
 
@@ -74,7 +77,7 @@ impl std::ops::Deref for Trial {
 }
 
 /// Runs one plan; an error says which promise was broken.
-pub fn run(plan: Plan) -> Result<Report, String> {
+pub fn run(plan: Plan) -> Result<Report, HarnessError> {
     super::run(plan.seed, Trial::run(plan))
 }
 
@@ -97,7 +100,7 @@ impl Trial {
         }
     }
 
-    async fn run(plan: Plan) -> Result<Report, String> {
+    async fn run(plan: Plan) -> Result<Report, HarnessError> {
         let mut world = Self::new(plan);
         world.form().await?;
         let mut clients = Vec::new();
@@ -120,24 +123,24 @@ impl Trial {
     }
 
     /// Node 1 founds the cluster, the others join it.
-    pub async fn form(&self) -> Result<(), String> {
+    pub async fn form(&self) -> Result<(), HarnessError> {
         for id in NODES {
             self.start(id).await?;
         }
         let first = self.core(1)?;
-        first.found(record(1), 1, 1).await.map_err(|error| error.to_string())?;
+        first.found(record(1), 1, 1).await.map_err(HarnessError::new)?;
         for id in [2, 3] {
             first
                 .add_learner(NodeId(id), record(id))
                 .await
-                .map_err(|error| error.to_string())?;
-            first.promote(NodeId(id)).await.map_err(|error| error.to_string())?;
+                .map_err(HarnessError::new)?;
+            first.promote(NodeId(id)).await.map_err(HarnessError::new)?;
         }
         Ok(())
     }
 
-    pub fn core(&self, id: u64) -> Result<SimCore, String> {
-        core_of(&self.net, id).ok_or_else(|| format!("node {id} is down"))
+    pub fn core(&self, id: u64) -> Result<SimCore, HarnessError> {
+        core_of(&self.net, id).ok_or_else(|| harness_error!("node {id} is down"))
     }
 
     /// Kills a node and gives it an empty disk.
@@ -146,7 +149,7 @@ impl Trial {
     }
 
     /// One fault, some time, and its end.
-    async fn fault(&mut self) -> Result<(), String> {
+    async fn fault(&mut self) -> Result<(), HarnessError> {
         let any = NODES[self.dice.below(3) as usize];
         let leader = self.leader().unwrap_or(any);
         match self.dice.below(7) {
@@ -171,7 +174,7 @@ impl Trial {
         Ok(())
     }
 
-    async fn recover_all(&self) -> Result<(), String> {
+    async fn recover_all(&self) -> Result<(), HarnessError> {
         self.net.heal();
         for id in NODES {
             if !self.is_up(id) {
@@ -182,46 +185,29 @@ impl Trial {
     }
 
     /// Faults are off: writes go on, and all nodes come to the same ledger, which holds what was acknowledged.
-    async fn check(&self) -> Result<Report, String> {
-        let before = self
-            .seen
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .acknowledged
-            .len();
+    async fn check(&self) -> Result<Report, HarnessError> {
+        let before = self.seen.lock().acknowledged.len();
         let until = <Scoped as AsyncRuntime>::Instant::now() + Duration::from_secs(10);
-        while self
-            .seen
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .acknowledged
-            .len()
-            < before + 20
-        {
+        while self.seen.lock().acknowledged.len() < before + 20 {
             if <Scoped as AsyncRuntime>::Instant::now() > until {
-                return Err("writes did not go on within 10 s after the last fault".to_owned());
+                return Err(harness_error!("writes did not go on within 10 s after the last fault"));
             }
             Scoped::sleep(Duration::from_millis(20)).await;
         }
-        let acknowledged = self
-            .seen
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .acknowledged
-            .clone();
+        let acknowledged = self.seen.lock().acknowledged.clone();
         let applied_to = acknowledged.values().map(|(revision, _)| *revision).max().unwrap_or(0);
         for id in NODES {
             let core = self.core(id)?;
             if !core.wait_applied(applied_to, Duration::from_secs(10)).await {
-                return Err(format!("node {id} did not catch up to {applied_to} within 10 s"));
+                return Err(harness_error!("node {id} did not catch up to {applied_to} within 10 s"));
             }
             check_ledger(id, &core, &acknowledged)?;
             check_history(id, &core)?;
         }
         let last = self.core(1)?.metrics();
-        let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let seen = self.seen.lock();
         if let Some(wrong) = seen.wrong.first() {
-            return Err(wrong.clone());
+            return Err(wrong.clone().into());
         }
         Ok(Report {
             acknowledged: acknowledged.len() as u64,
@@ -234,38 +220,42 @@ impl Trial {
 }
 
 /// The values that are kept on disk are those of the last operations, whatever way this node came by its state.
-pub fn check_history(id: u64, core: &SimCore) -> Result<(), String> {
+pub fn check_history(id: u64, core: &SimCore) -> Result<(), HarnessError> {
     let (rows, store) = (core.rows(), core.applied_store());
     let ledger = core.view();
     let places = (ledger.len() as u64).saturating_sub(HISTORY_KEPT)..ledger.len() as u64;
     for (place, operation) in places.clone().zip(ledger.iter().skip(places.start as usize)) {
         let key = [&[MACHINE_ROWS], history_key(place).as_slice()].concat();
-        let value = store.value(&key).map_err(|error| error.to_string())?;
+        let value = store.value(&key).map_err(HarnessError::new)?;
         let expected = history_value(*operation);
         if value.as_deref() != Some(&*expected) || rows.get(key.as_slice()).is_none_or(|stub| stub.len() != 16) {
-            return Err(format!("node {id}: the row on disk for place {place} holds {value:?}"));
+            return Err(harness_error!(
+                "node {id}: the row on disk for place {place} holds {value:?}"
+            ));
         }
     }
     let gone = [&[MACHINE_ROWS], history_key(places.start.wrapping_sub(1)).as_slice()].concat();
     match store.value(&gone) {
         Ok(None) => Ok(()),
-        other => Err(format!("node {id}: a row that was removed is still there: {other:?}")),
+        other => Err(harness_error!(
+            "node {id}: a row that was removed is still there: {other:?}"
+        )),
     }
 }
 
 /// Every acknowledged operation stands in the ledger once, at the place that its client was told.
-fn check_ledger(id: u64, core: &SimCore, acknowledged: &BTreeMap<u64, (u64, u64)>) -> Result<(), String> {
+fn check_ledger(id: u64, core: &SimCore, acknowledged: &BTreeMap<u64, (u64, u64)>) -> Result<(), HarnessError> {
     let ledger = core.view();
     let mut once = BTreeSet::new();
     for operation in ledger.iter() {
         if !once.insert(*operation) {
-            return Err(format!("node {id}: operation {operation} was applied twice"));
+            return Err(harness_error!("node {id}: operation {operation} was applied twice"));
         }
     }
     for (operation, (_, place)) in acknowledged {
         let found = ledger.get(*place as usize);
         if found != Some(operation) {
-            return Err(format!(
+            return Err(harness_error!(
                 "node {id}: operation {operation} was acknowledged at place {place}, where {found:?} stands"
             ));
         }
@@ -305,7 +295,7 @@ async fn write_for_ever(client: u64, net: Net, seen: Arc<Mutex<Seen>>, mut dice:
             };
             match Scoped::timeout(TRY_MAX, core.propose(envelope.clone())).await {
                 Ok(Ok(Answer::App { revision, outcome })) => {
-                    let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
+                    let mut seen = seen.lock();
                     let place = Ledger::decode_outcome(&outcome.0).unwrap_or(u64::MAX);
                     seen.acknowledged.insert(operation, (revision, place));
                     seen.retried += u64::from(tries > 1);
@@ -313,7 +303,7 @@ async fn write_for_ever(client: u64, net: Net, seen: Arc<Mutex<Seen>>, mut dice:
                 }
                 Ok(Ok(other)) => {
                     let wrong = format!("operation {operation} was answered {other:?}");
-                    seen.lock().unwrap_or_else(PoisonError::into_inner).wrong.push(wrong);
+                    seen.lock().wrong.push(wrong);
                     return;
                 }
                 Ok(Err(CoreError::NotLeader { leader: Some(leader) })) => target = leader.0,
@@ -331,7 +321,7 @@ async fn watch(net: Net, seen: Arc<Mutex<Seen>>) {
         for id in NODES {
             let Some(core) = core_of(&net, id) else { continue };
             let metrics = core.metrics();
-            let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut seen = seen.lock();
             let seen = &mut *seen;
             if metrics.role == Role::Leader {
                 let leader = *seen.leaders.entry(metrics.term).or_insert(id);

@@ -3,13 +3,17 @@
 //! What is written, which faults come when, and what is made of it are left to the caller.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
+
+use super::HarnessError;
 use super::disk::Disk;
 use super::member::{self, Starter};
 use super::net::Net;
 use super::scoped::Scope;
+use crate::harness_error;
 use crate::raft::{CoreConfig, NodeRecord};
 use crate::{NodeId, StateMachine};
 
@@ -63,7 +67,7 @@ impl World {
     }
 
     fn nodes(&self) -> MutexGuard<'_, BTreeMap<u64, Place>> {
-        self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.nodes.lock()
     }
 
     /// A node with an empty disk, which will run machine `M`. It is not started. One that was there is gone.
@@ -106,9 +110,9 @@ impl World {
     ///
     /// # Errors
     /// Why it could not start.
-    pub async fn start(&self, id: u64) -> Result<(), String> {
+    pub async fn start(&self, id: u64) -> Result<(), HarnessError> {
         let Some((disk, starter)) = self.nodes().get(&id).map(|place| (place.disk.clone(), place.starter)) else {
-            return Err(format!("there is no node {id}"));
+            return Err(harness_error!("there is no node {id}"));
         };
         let config = CoreConfig {
             node: NodeId(id),
@@ -119,7 +123,7 @@ impl World {
         };
         let scope = Scope::default();
         let starting = scope.spawn(starter(config, self.net.link(id), disk));
-        let member = starting.await.map_err(|error| error.to_string())??;
+        let member = starting.await.map_err(HarnessError::new)??;
         self.net.node_is_up(id, member, scope);
         Ok(())
     }

@@ -7,7 +7,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::applied::guard;
 use super::packs;
@@ -130,7 +132,7 @@ impl Layers {
             ));
         }
         while state.bytes > APPLIED_PENDING_BYTES_MAX && state.failed.is_none() && state.ending == Ending::Not {
-            state = self.written.wait(state).unwrap_or_else(PoisonError::into_inner);
+            self.written.wait(&mut state);
         }
     }
 
@@ -184,7 +186,7 @@ impl Layers {
         }
         self.work.notify_one();
         while state.ending == Ending::Finish {
-            state = self.written.wait(state).unwrap_or_else(PoisonError::into_inner);
+            self.written.wait(&mut state);
         }
         match &state.failed {
             Some(reason) => Err(io::Error::other(reason.clone())),
@@ -232,7 +234,7 @@ impl Layers {
     fn wait_for_room(&self) {
         let mut waited = false;
         while !(self.room)() {
-            let state = self.lock();
+            let mut state = self.lock();
             if state.ending != Ending::Not || state.bytes > APPLIED_PENDING_BYTES_MAX {
                 return;
             }
@@ -240,8 +242,7 @@ impl Layers {
                 tracing::warn!("the disk is full: applied state waits in memory until there is room");
                 waited = true;
             }
-            let again = self.work.wait_timeout(state, APPLIED_ROOM_EVERY);
-            drop(again.unwrap_or_else(PoisonError::into_inner));
+            self.work.wait_for(&mut state, APPLIED_ROOM_EVERY);
         }
         if waited {
             tracing::info!("there is room again: applied state is stored");
@@ -260,7 +261,7 @@ impl Layers {
                 if state.ending == Ending::Finish {
                     return None;
                 }
-                state = self.work.wait(state).unwrap_or_else(PoisonError::into_inner);
+                self.work.wait(&mut state);
                 continue;
             }
             let finish = state.ending == Ending::Finish;
@@ -269,7 +270,7 @@ impl Layers {
             match state.layers.front_mut() {
                 None if finish => return None,
                 None => {
-                    state = self.work.wait(state).unwrap_or_else(PoisonError::into_inner);
+                    self.work.wait(&mut state);
                     waited = false;
                 }
                 Some(layer) if finish || (!held && (layer.sealed || large || waited)) => {
@@ -277,21 +278,19 @@ impl Layers {
                     return Some((tree, layer.number, layer.changes.clone()));
                 }
                 Some(_) => {
-                    let (again, timeout) = self
-                        .work
-                        .wait_timeout_while(state, APPLIED_WRITE_EVERY, |state| {
-                            state.ending == Ending::Not && (state.is_held() || state.bytes < APPLIED_WRITE_BYTES)
-                        })
-                        .unwrap_or_else(PoisonError::into_inner);
+                    let timeout = self.work.wait_while_for(
+                        &mut state,
+                        |state| state.ending == Ending::Not && (state.is_held() || state.bytes < APPLIED_WRITE_BYTES),
+                        APPLIED_WRITE_EVERY,
+                    );
                     waited = timeout.timed_out();
-                    state = again;
                 }
             }
         }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

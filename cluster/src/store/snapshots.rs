@@ -5,8 +5,10 @@
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use super::format;
 use crate::envelope::wire::StateHeadV1;
@@ -110,7 +112,7 @@ impl Folder {
     /// damaged and is replaced so goes aside: it must not count as one of those that are kept.
     fn remember(&self, head: &StateHeadV1, data: &SnapshotData) {
         let index = |head: &StateHeadV1| head.last.as_ref().map(|last| last.index);
-        let mut newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut newest = self.newest.lock();
         if newest.as_ref().is_some_and(|(known, _)| index(known) > index(head)) {
             return;
         }
@@ -226,7 +228,7 @@ impl Snapshots for SnapshotFolder {
     }
 
     fn newest(&self) -> io::Result<Option<(StateHeadV1, SnapshotData)>> {
-        Ok(self.0.newest.lock().unwrap_or_else(PoisonError::into_inner).clone())
+        Ok(self.0.newest.lock().clone())
     }
 
     fn receive(&self) -> io::Result<Box<dyn SnapshotSink>> {

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex as StdMutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use http_body_util::{BodyExt, Limited};
 use hyper::client::conn::http2;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use parking_lot::Mutex as StdMutex;
 use rustix::net::sockopt::set_socket_send_buffer_size;
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
@@ -30,6 +31,37 @@ use super::stream::{Outgoing, upload, whole};
 use super::{CallError, Credentials, Lane, NOT_A_MEMBER, Peer, PeerTable, Peers, limits, tls};
 use crate::identity::{ClusterId, server_name};
 use crate::{NodeError, NodeId};
+
+/// A failure to connect to another node.
+#[derive(Debug, thiserror::Error)]
+enum ConnectError {
+    #[error("node {0} could not be connected to in time")]
+    Timeout(NodeId),
+    #[error("node {0} is not a member")]
+    NotMember(NodeId),
+    #[error("the connection attempt to node {0} was given up")]
+    Cancelled(NodeId),
+    #[error("it does not answer")]
+    NoResponse,
+    #[error("it shows another certificate than the one it was admitted with")]
+    CertificateMismatch,
+    #[error("TLS: {0}")]
+    Tls(#[source] std::io::Error),
+    #[error("HTTP/2: {0}")]
+    Http(#[source] hyper::Error),
+    #[error("node {node} at {address}: {source}")]
+    Attempt {
+        node: NodeId,
+        address: SocketAddr,
+        source: Arc<ConnectError>,
+    },
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+    #[error(transparent)]
+    ServerName(#[from] rustls_pki_types::InvalidDnsNameError),
+    #[error(transparent)]
+    Certificate(#[from] crate::identity::NodeCertificateError),
+}
 
 type Sender = http2::SendRequest<Outgoing>;
 
@@ -62,7 +94,7 @@ struct SlotState {
 }
 
 struct Failure {
-    why: String,
+    why: Arc<ConnectError>,
     again_at: Instant,
     pause: Duration,
 }
@@ -157,7 +189,10 @@ impl Client {
         body: Outgoing,
         deadline: Instant,
     ) -> Result<Bytes, CallError> {
-        let sender = self.connected(peer, lane, deadline).await.map_err(CallError::NotSent)?;
+        let sender = self
+            .connected(peer, lane, deadline)
+            .await
+            .map_err(|error| CallError::NotSent(error.to_string()))?;
         let answer = exchange(sender, path, body, deadline).await;
         self.judged(peer, lane, answer)
     }
@@ -174,7 +209,7 @@ impl Client {
         answer_max: Duration,
     ) -> Result<Messages, CallError> {
         let connected = self.connected(peer, lane, Instant::now() + connect_max).await;
-        let sender = connected.map_err(CallError::NotSent)?;
+        let sender = connected.map_err(|error| CallError::NotSent(error.to_string()))?;
         let deadline = Instant::now() + answer_max;
         let answer = timeout_at(deadline, begin(sender, path, asking(messages), deadline))
             .await
@@ -211,14 +246,14 @@ impl Client {
     }
 
     /// An open connection to `peer`, made now if need be.
-    async fn connected(&self, node: NodeId, lane: Lane, deadline: Instant) -> Result<Sender, String> {
-        let late = |_| format!("node {node} could not be connected to in time");
+    async fn connected(&self, node: NodeId, lane: Lane, deadline: Instant) -> Result<Sender, ConnectError> {
+        let late = |_| ConnectError::Timeout(node);
         let slot = self.slot(node, lane);
         let mut guard = timeout_at(deadline, slot.state.clone().lock_owned())
             .await
             .map_err(late)?;
         let peer = self.shared.peers.borrow().get(&node).cloned();
-        let peer = peer.ok_or_else(|| format!("node {node} is not a member"))?;
+        let peer = peer.ok_or(ConnectError::NotMember(node))?;
         if let Some((known, sender)) = &guard.open {
             if *known == peer && !sender.is_closed() {
                 return Ok(sender.clone());
@@ -230,19 +265,23 @@ impl Client {
             .as_ref()
             .filter(|failure| Instant::now() < failure.again_at)
         {
-            return Err(failure.why.clone());
+            return Err(ConnectError::Attempt {
+                node,
+                address: peer.address,
+                source: failure.why.clone(),
+            });
         }
         // The attempt outlives an impatient caller, so that short deadlines still get a connection in the end.
         let connecting = connect_slot(self.shared.clone(), (node, lane), peer, guard, slot.reach.clone());
         let attempt = self.shared.runtime.spawn(connecting);
         match timeout_at(deadline, attempt).await.map_err(late)? {
             Ok(connected) => connected,
-            Err(_) => Err(format!("the connection attempt to node {node} was given up")),
+            Err(_) => Err(ConnectError::Cancelled(node)),
         }
     }
 
     fn slot(&self, node: NodeId, lane: Lane) -> Arc<Slot> {
-        let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slots = self.slots.lock();
         let peers = self.shared.peers.borrow();
         slots.retain(|(known, _), _| *known == node || peers.contains_key(known));
         slots.entry((node, lane)).or_default().clone()
@@ -255,9 +294,9 @@ async fn connect_slot(
     peer: Peer,
     mut slot: OwnedMutexGuard<SlotState>,
     reach: Arc<Reach>,
-) -> Result<Sender, String> {
+) -> Result<Sender, ConnectError> {
     let attempt = timeout(limits::CONNECT_MAX, connect_peer(&shared, (node, lane), &peer, &reach)).await;
-    match attempt.unwrap_or_else(|_| Err("it does not answer".to_owned())) {
+    match attempt.unwrap_or(Err(ConnectError::NoResponse)) {
         Ok(sender) => {
             slot.failed = None;
             slot.open = Some((peer, sender.clone()));
@@ -265,7 +304,7 @@ async fn connect_slot(
         }
         Err(why) => {
             reach.failed();
-            let why = format!("node {node} at {}: {why}", peer.address);
+            let why = Arc::new(why);
             let pause = slot
                 .failed
                 .as_ref()
@@ -276,7 +315,11 @@ async fn connect_slot(
                 again_at: Instant::now() + pause,
                 pause,
             });
-            Err(why)
+            Err(ConnectError::Attempt {
+                node,
+                address: peer.address,
+                source: why,
+            })
         }
     }
 }
@@ -286,16 +329,16 @@ async fn connect_peer(
     (node, lane): (NodeId, Lane),
     peer: &Peer,
     reach: &Arc<Reach>,
-) -> Result<Sender, String> {
+) -> Result<Sender, ConnectError> {
     let tls = connect_tls(peer.address, shared.tls.clone(), server_name(shared.cluster, node)?).await?;
     let chain = tls.get_ref().1.peer_certificates().unwrap_or_default();
     if tls::peer_of(shared.cluster, chain)? != (node, peer.fingerprint) {
-        return Err("it shows another certificate than the one it was admitted with".into());
+        return Err(ConnectError::CertificateMismatch);
     }
     let keep_alive_max = match lane {
         Lane::Snapshot => limits::BUSY_KEEP_ALIVE_MAX,
         Lane::Consensus | Lane::Peer => {
-            set_socket_send_buffer_size(tls.get_ref().0, limits::SEND_BUFFER_BYTES).map_err(|e| e.to_string())?;
+            set_socket_send_buffer_size(tls.get_ref().0, limits::SEND_BUFFER_BYTES).map_err(std::io::Error::from)?;
             limits::KEEP_ALIVE_MAX
         }
     };
@@ -319,13 +362,13 @@ async fn connect_tls(
     address: SocketAddr,
     config: Arc<ClientConfig>,
     name: ServerName<'static>,
-) -> Result<TlsStream<TcpStream>, String> {
-    let stream = TcpStream::connect(address).await.map_err(|e| e.to_string())?;
-    stream.set_nodelay(true).map_err(|e| e.to_string())?;
+) -> Result<TlsStream<TcpStream>, ConnectError> {
+    let stream = TcpStream::connect(address).await?;
+    stream.set_nodelay(true)?;
     TlsConnector::from(config)
         .connect(name, stream)
         .await
-        .map_err(|e| format!("TLS: {e}"))
+        .map_err(ConnectError::Tls)
 }
 
 async fn handshake(
@@ -336,7 +379,7 @@ async fn handshake(
         Sender,
         http2::Connection<TokioIo<TlsStream<TcpStream>>, Outgoing, TokioExecutor>,
     ),
-    String,
+    ConnectError,
 > {
     http2::Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
@@ -348,7 +391,7 @@ async fn handshake(
         .initial_connection_window_size(limits::CONNECTION_WINDOW_BYTES)
         .handshake(TokioIo::new(tls))
         .await
-        .map_err(|e| format!("HTTP/2: {e}"))
+        .map_err(ConnectError::Http)
 }
 
 async fn exchange(sender: Sender, path: &str, body: Outgoing, deadline: Instant) -> Result<Bytes, CallError> {
@@ -442,7 +485,7 @@ async fn post_pinned(
     };
     let (sender, connection) = timeout(limits::CONNECT_MAX, attempt)
         .await
-        .unwrap_or_else(|_| Err("it does not answer".into()))
+        .unwrap_or(Err(ConnectError::NoResponse))
         .map_err(|why| CallError::NotSent(format!("{address}: {why}")))?;
     let carrier = tokio::spawn(connection);
     let answer = exchange(sender, path, whole(body), deadline).await;

@@ -5,7 +5,9 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::limits;
 
@@ -41,7 +43,7 @@ impl Doorstep {
         };
         let from = site_of(from);
         let spot = Spot { member, from };
-        let mut taken = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut taken = self.0.lock();
         let all: usize = taken
             .iter()
             .filter_map(|(other, count)| (other.member == member).then_some(*count))
@@ -60,7 +62,7 @@ impl Doorstep {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        let mut taken = self.doorstep.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut taken = self.doorstep.0.lock();
         match taken.get_mut(&self.spot) {
             Some(count) if *count > 1 => *count -= 1,
             _ => drop(taken.remove(&self.spot)),
@@ -107,7 +109,7 @@ mod tests {
             limits::STRANGERS_PER_ADDRESS_MAX
         );
         drop(site);
-        assert!(doorstep.0.lock().unwrap().is_empty());
+        assert!(doorstep.0.lock().is_empty());
     }
 
     #[test]

@@ -14,6 +14,17 @@ use hyper::body::Frame;
 use super::limits;
 use super::stream::Outgoing;
 
+/// A failure to read from a stream of length-prefixed messages.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum MessageStreamError {
+    #[error("it ended within a message")]
+    Truncated,
+    #[error("it broke: {0}")]
+    Body(#[source] hyper::Error),
+    #[error("a message of {0} bytes is larger than allowed")]
+    TooLarge(usize),
+}
+
 /// Messages on their way out.
 pub(crate) type Outgoings = BoxStream<'static, Bytes>;
 
@@ -55,15 +66,15 @@ impl Messages {
 
     /// The next message, or `None` at an end in good order. How long the peer may be silent is left to the caller:
     /// dropping the future loses nothing.
-    pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, String> {
+    pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, MessageStreamError> {
         loop {
             if let Some(message) = self.take_whole()? {
                 return Ok(Some(message));
             }
             match self.body.frame().await {
                 None if self.held.is_empty() => return Ok(None),
-                None => return Err("it ended within a message".to_owned()),
-                Some(Err(error)) => return Err(format!("it broke: {error}")),
+                None => return Err(MessageStreamError::Truncated),
+                Some(Err(error)) => return Err(MessageStreamError::Body(error)),
                 Some(Ok(frame)) => {
                     if let Ok(piece) = frame.into_data() {
                         self.held.extend_from_slice(&piece);
@@ -73,13 +84,13 @@ impl Messages {
         }
     }
 
-    fn take_whole(&mut self) -> Result<Option<Bytes>, String> {
+    fn take_whole(&mut self) -> Result<Option<Bytes>, MessageStreamError> {
         let Some(length) = self.held.first_chunk::<4>() else {
             return Ok(None);
         };
         let length = u32::from_be_bytes(*length) as usize;
         if length > limits::BODY_BYTES_MAX {
-            return Err(format!("a message of {length} bytes is larger than allowed"));
+            return Err(MessageStreamError::TooLarge(length));
         }
         if self.held.len() < 4 + length {
             return Ok(None);

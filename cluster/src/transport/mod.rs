@@ -24,7 +24,6 @@ pub(crate) use stream::Incoming;
 pub(crate) use tls::Credentials;
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -91,13 +90,16 @@ impl Refusal {
 }
 
 /// Why a call has no answer.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum CallError {
     /// Nothing left this node: it is certain that nothing happened.
+    #[error("not reached: {0}")]
     NotSent(String),
     /// It broke after sending: whether anything happened is not known.
+    #[error("no answer: {0}")]
     Broken(String),
     /// The peer answered that it will not.
+    #[error("refused ({status}): {text}")]
     Refused {
         /// The HTTP status.
         status: u16,
@@ -105,18 +107,6 @@ pub(crate) enum CallError {
         text: String,
     },
 }
-
-impl fmt::Display for CallError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotSent(why) => write!(f, "not reached: {why}"),
-            Self::Broken(why) => write!(f, "no answer: {why}"),
-            Self::Refused { status, text } => write!(f, "refused ({status}): {text}"),
-        }
-    }
-}
-
-impl std::error::Error for CallError {}
 
 /// Answers what comes in. Paths below `/stream/` go to [`stream`](Self::stream), those below `/converse/` to
 /// [`converse`](Self::converse), `/join` of strangers to [`join`](Self::join), the rest to [`call`](Self::call).

@@ -26,6 +26,15 @@ use super::{Credentials, Incoming, NOT_A_MEMBER, PeerTable, Peers, REMOVED, Refu
 use crate::identity::ClusterId;
 use crate::{NodeError, NodeId};
 
+/// The reason why a caller is not accepted as a cluster member.
+#[derive(Debug, thiserror::Error)]
+enum NotMemberError {
+    #[error("node {0} is not a member of this cluster")]
+    Unknown(NodeId),
+    #[error("node {0} shows another certificate than the one it was admitted with")]
+    CertificateMismatch(NodeId),
+}
+
 /// How long to wait after a failed accept: out of file descriptors is not cured by asking faster.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
@@ -154,7 +163,7 @@ impl Server {
                     Ok(()) => Caller::Member(node, fingerprint),
                     Err(why) => Caller::Refused(self.told(node, why)),
                 },
-                Err(why) => Caller::Refused(why),
+                Err(why) => Caller::Refused(why.to_string()),
             },
         };
         match caller {
@@ -182,11 +191,11 @@ impl Server {
     }
 
     /// What `node` is told, who is refused because of `why`.
-    fn told(&self, node: NodeId, why: String) -> String {
+    fn told(&self, node: NodeId, why: NotMemberError) -> String {
         if self.service.was_removed(node) {
             return format!("{REMOVED}: {why}");
         }
-        why
+        why.to_string()
     }
 
     async fn serve(&self, tls: TlsStream<TcpStream>, caller: Caller) {
@@ -246,12 +255,10 @@ impl Server {
     }
 }
 
-fn check_member(peers: &PeerTable, node: NodeId, fingerprint: [u8; 32]) -> Result<(), String> {
+fn check_member(peers: &PeerTable, node: NodeId, fingerprint: [u8; 32]) -> Result<(), NotMemberError> {
     match peers.get(&node) {
-        None => Err(format!("node {node} is not a member of this cluster")),
-        Some(peer) if peer.fingerprint != fingerprint => Err(format!(
-            "node {node} shows another certificate than the one it was admitted with"
-        )),
+        None => Err(NotMemberError::Unknown(node)),
+        Some(peer) if peer.fingerprint != fingerprint => Err(NotMemberError::CertificateMismatch(node)),
         Some(_) => Ok(()),
     }
 }

@@ -14,6 +14,7 @@ use rustls::{
 };
 use rustls_pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
 
+use crate::identity::NodeCertificateError;
 use crate::identity::{ClusterId, fingerprint, node_of_certificate};
 use crate::{NodeError, NodeId};
 
@@ -92,11 +93,14 @@ pub(super) fn pinned_client(cluster: ClusterId, authority: [u8; 32]) -> Result<A
 }
 
 /// The node that a verified certificate names and the certificate's fingerprint.
-pub(super) fn peer_of(cluster: ClusterId, chain: &[CertificateDer<'_>]) -> Result<(NodeId, [u8; 32]), String> {
-    let certificate = chain.first().ok_or("the peer showed no certificate")?;
+pub(super) fn peer_of(
+    cluster: ClusterId,
+    chain: &[CertificateDer<'_>],
+) -> Result<(NodeId, [u8; 32]), NodeCertificateError> {
+    let certificate = chain.first().ok_or(NodeCertificateError::Missing)?;
     let (named, node) = node_of_certificate(certificate)?;
     if named != cluster {
-        return Err(format!("its certificate is of cluster {named}, not of {cluster}"));
+        return Err(NodeCertificateError::OtherCluster { named, cluster });
     }
     Ok((node, fingerprint(certificate)))
 }

@@ -1,8 +1,96 @@
 //! Whether a chain can be shown: in order, in force, strong enough, and its key's own.
 
+use super::TlsKeyError;
 use super::{limits, strong};
 use crate::clock::UnixMillis;
+use crate::x509::SignatureError;
 use crate::x509::{Certificate, Facts, KeyKind, is_signed_by, is_soundly_signed};
+
+/// An unusable certificate chain. The message follows a field name.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum ChainError {
+    #[error("cannot be read")]
+    Unreadable,
+    #[error("is empty")]
+    Empty,
+    #[error("is out of order: the key belongs to {0}, which must come first")]
+    LeafNotFirst(ChainEntry),
+    #[error("does not belong to the key: the key is another than that of {0}")]
+    KeyMismatch(String),
+    #[error("is for a key that {0}")]
+    LeafKey(#[source] TlsKeyError),
+    #[error("is not for servers: its extended key usage leaves out serverAuth ({0})")]
+    NotForServers(String),
+    #[error("cannot be used: {entry} {reason}")]
+    Validity {
+        entry: ChainEntry,
+        #[source]
+        reason: ValidityError,
+    },
+    #[error("has {0} above another, but it is no authority's")]
+    NotAuthority(ChainEntry),
+    #[error("has a key at {entry} that {reason}")]
+    AuthorityKey {
+        entry: ChainEntry,
+        #[source]
+        reason: TlsKeyError,
+    },
+    #[error("cannot be used: {entry} {reason}")]
+    LastSignature {
+        entry: ChainEntry,
+        #[source]
+        reason: SignatureError,
+    },
+    #[error("is broken: {entry} {reason}, although certificate {next} has its issuer's name", next = .entry.number + 1)]
+    Signature {
+        entry: ChainEntry,
+        #[source]
+        reason: SignatureError,
+    },
+    #[error("is out of order: {entry} was signed by certificate {issuer}, which must follow it")]
+    IssuerMisplaced { entry: ChainEntry, issuer: usize },
+    #[error("is out of order: {entry} was signed by {issuer}, not by {next}")]
+    WrongIssuer {
+        entry: ChainEntry,
+        issuer: String,
+        next: ChainEntry,
+    },
+}
+
+/// Identifies a certificate of a chain in error messages.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ChainEntry {
+    /// Position in the chain, starting at 1.
+    pub number: usize,
+    /// The certificate's subject.
+    pub subject: String,
+}
+
+impl ChainEntry {
+    fn new(index: usize, facts: &Facts) -> Self {
+        Self {
+            number: index + 1,
+            subject: facts.subject.clone(),
+        }
+    }
+}
+
+impl std::fmt::Display for ChainEntry {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "certificate {} ({})", self.number, self.subject)
+    }
+}
+
+/// A certificate outside its validity period. The message follows a field name.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum ValidityError {
+    #[error("has expired at {}", .0.to_rfc3339())]
+    Expired(UnixMillis),
+    #[error("is not valid before {}; put it then", .0.to_rfc3339())]
+    NotYetValid(UnixMillis),
+}
 
 /// Judges a chain, the certificate itself first. `public` is its key's SubjectPublicKeyInfo in DER.
 ///
@@ -11,42 +99,32 @@ use crate::x509::{Certificate, Facts, KeyKind, is_signed_by, is_soundly_signed};
 ///
 /// # Errors
 /// A clause that says which certificate is wrong, and why.
-pub fn check(chain: &[Certificate], public: &[u8], now: UnixMillis) -> Result<(), String> {
+pub fn check(chain: &[Certificate], public: &[u8], now: UnixMillis) -> Result<(), ChainError> {
     let facts: Option<Vec<&Facts>> = chain.iter().map(Certificate::facts).collect();
-    let facts = facts.ok_or_else(|| "cannot be read".to_owned())?;
-    let own = facts.first().ok_or_else(|| "is empty".to_owned())?;
+    let facts = facts.ok_or(ChainError::Unreadable)?;
+    let own = facts.first().ok_or(ChainError::Empty)?;
     if own.spki != public {
         let elsewhere = facts.iter().position(|one| one.spki == public);
         return Err(match elsewhere {
-            Some(at) => format!(
-                "is out of order: the key belongs to certificate {} ({}), which must come first",
-                at + 1,
-                facts[at].subject
-            ),
-            None => format!(
-                "does not belong to the key: the key is another than that of {}",
-                own.subject
-            ),
+            Some(at) => ChainError::LeafNotFirst(ChainEntry::new(at, facts[at])),
+            None => ChainError::KeyMismatch(own.subject.clone()),
         });
     }
-    strong(KeyKind::of(&own.spki)).map_err(|reason| format!("is for a key that {reason}"))?;
+    strong(KeyKind::of(&own.spki)).map_err(ChainError::LeafKey)?;
     if !own.for_servers {
-        return Err(format!(
-            "is not for servers: its extended key usage leaves out serverAuth ({})",
-            own.subject
-        ));
+        return Err(ChainError::NotForServers(own.subject.clone()));
     }
     for (at, one) in facts.iter().enumerate() {
-        let which = || format!("certificate {} ({})", at + 1, one.subject);
-        in_force(one, now).map_err(|reason| format!("cannot be used: {} {reason}", which()))?;
+        let which = || ChainEntry::new(at, one);
+        in_force(one, now).map_err(|reason| ChainError::Validity { entry: which(), reason })?;
         if at == 0 {
             continue;
         }
         if !one.is_ca {
-            return Err(format!("has {} above another, but it is no authority's", which()));
+            return Err(ChainError::NotAuthority(which()));
         }
         if let kind @ KeyKind::Rsa(_) = KeyKind::of(&one.spki) {
-            strong(kind).map_err(|reason| format!("has a key at {} that {reason}", which()))?;
+            strong(kind).map_err(|reason| ChainError::AuthorityKey { entry: which(), reason })?;
         }
     }
     for at in 1..chain.len() {
@@ -54,57 +132,47 @@ pub fn check(chain: &[Certificate], public: &[u8], now: UnixMillis) -> Result<()
     }
     match (chain.last(), facts.last()) {
         // Nobody looks at the signature of a certificate under itself.
-        (Some(last), Some(facts)) if !facts.is_self_issued() => is_soundly_signed(last.der()).map_err(|reason| {
-            format!(
-                "cannot be used: certificate {} ({}) {reason}",
-                chain.len(),
-                facts.subject
-            )
-        }),
+        (Some(last), Some(facts)) if !facts.is_self_issued() => {
+            is_soundly_signed(last.der()).map_err(|reason| ChainError::LastSignature {
+                entry: ChainEntry::new(chain.len() - 1, facts),
+                reason,
+            })
+        }
         _ => Ok(()),
     }
 }
 
 /// Whether certificate `at` signed the one before it.
-fn follows(chain: &[Certificate], facts: &[&Facts], at: usize) -> Result<(), String> {
+fn follows(chain: &[Certificate], facts: &[&Facts], at: usize) -> Result<(), ChainError> {
     let (below, above) = (facts[at - 1], facts[at]);
     if below.issuer_der == above.subject_der {
-        return is_signed_by(chain[at - 1].der(), &above.spki).map_err(|reason| {
-            format!(
-                "is broken: certificate {at} ({}) {reason}, although certificate {} has its issuer's name",
-                below.subject,
-                at + 1
-            )
+        return is_signed_by(chain[at - 1].der(), &above.spki).map_err(|reason| ChainError::Signature {
+            entry: ChainEntry::new(at - 1, below),
+            reason,
         });
     }
     let right = facts.iter().position(|one| one.subject_der == below.issuer_der);
     let right = right.filter(|right| *right + 1 != at);
     Err(match right {
-        Some(right) => format!(
-            "is out of order: certificate {at} ({}) was signed by certificate {}, which must follow it",
-            below.subject,
-            right + 1
-        ),
-        None => format!(
-            "is out of order: certificate {at} ({}) was signed by {}, not by certificate {} ({})",
-            below.subject,
-            below.issuer,
-            at + 1,
-            above.subject
-        ),
+        Some(right) => ChainError::IssuerMisplaced {
+            entry: ChainEntry::new(at - 1, below),
+            issuer: right + 1,
+        },
+        None => ChainError::WrongIssuer {
+            entry: ChainEntry::new(at - 1, below),
+            issuer: below.issuer.clone(),
+            next: ChainEntry::new(at, above),
+        },
     })
 }
 
 /// Whether a certificate is in force.
-pub fn in_force(facts: &Facts, now: UnixMillis) -> Result<(), String> {
+pub fn in_force(facts: &Facts, now: UnixMillis) -> Result<(), ValidityError> {
     if facts.not_after.0 < now.0 {
-        return Err(format!("has expired at {}", facts.not_after.to_rfc3339()));
+        return Err(ValidityError::Expired(facts.not_after));
     }
     if facts.not_before.0 > now.0.saturating_add(limits::AHEAD_MILLIS_MAX) {
-        return Err(format!(
-            "is not valid before {}; put it then",
-            facts.not_before.to_rfc3339()
-        ));
+        return Err(ValidityError::NotYetValid(facts.not_before));
     }
     Ok(())
 }

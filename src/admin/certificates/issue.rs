@@ -9,8 +9,25 @@ use rcgen::{
 use zeroize::Zeroizing;
 
 use super::Pair;
+use super::TlsKeyError;
 use crate::clock::UnixMillis;
 use crate::x509::Certificate;
+
+/// A failure to generate a key, certificate or signing request. The message follows a field name.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum IssueError {
+    #[error("must be one of `{}`", ALGORITHMS.join("`, `"))]
+    UnknownAlgorithm,
+    #[error("could not be made: {0}")]
+    GenerateKey(#[source] rcgen::Error),
+    #[error("names `{0}`, which is no DNS name (write it in ASCII)")]
+    InvalidDnsName(String),
+    #[error("cannot be made: {0}")]
+    Sign(#[from] rcgen::Error),
+    #[error(transparent)]
+    Certificate(#[from] crate::x509::X509ParseError),
+}
 
 /// The keys that are made, the default first.
 pub const ALGORITHMS: [&str; 5] = ["ecdsa-p256", "ecdsa-p384", "ed25519", "rsa-3072", "rsa-4096"];
@@ -44,27 +61,27 @@ pub struct Wanted {
 pub struct NewKey(KeyPair);
 
 /// Makes a key; `algorithm` is one of [`ALGORITHMS`]. RSA takes about a second.
-pub fn generate(algorithm: &str) -> Result<NewKey, String> {
+pub fn generate(algorithm: &str) -> Result<NewKey, IssueError> {
     let pair = match algorithm {
         "ecdsa-p256" => KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256),
         "ecdsa-p384" => KeyPair::generate_for(&rcgen::PKCS_ECDSA_P384_SHA384),
         "ed25519" => KeyPair::generate_for(&rcgen::PKCS_ED25519),
         "rsa-3072" => KeyPair::generate_rsa_for(&rcgen::PKCS_RSA_SHA256, RsaKeySize::_3072),
         "rsa-4096" => KeyPair::generate_rsa_for(&rcgen::PKCS_RSA_SHA256, RsaKeySize::_4096),
-        _ => return Err(format!("must be one of `{}`", ALGORITHMS.join("`, `"))),
+        _ => return Err(IssueError::UnknownAlgorithm),
     };
-    pair.map(NewKey).map_err(|error| format!("could not be made: {error}"))
+    pair.map(NewKey).map_err(IssueError::GenerateKey)
 }
 
 impl NewKey {
     /// The pair, to be kept.
-    pub fn pair(&self) -> Result<Pair, String> {
+    pub fn pair(&self) -> Result<Pair, TlsKeyError> {
         let private = Zeroizing::new(self.0.serialize_pem());
         super::import_private(&private)
     }
 
     /// A certificate that only those trust who were told of it, in force from `now` for so many days.
-    pub fn self_signed(&self, wanted: &Wanted, days: u32, now: UnixMillis) -> Result<Certificate, String> {
+    pub fn self_signed(&self, wanted: &Wanted, days: u32, now: UnixMillis) -> Result<Certificate, IssueError> {
         let mut params = params(wanted)?;
         let second = |millis: i64| Duration::from_secs(u64::try_from(millis / 1000).unwrap_or_default());
         let epoch = rcgen::date_time_ymd(1970, 1, 1);
@@ -77,33 +94,27 @@ impl NewKey {
         params.not_after = epoch + second(now.0) + Duration::from_secs(u64::from(days) * 24 * 3600);
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        let made = params.self_signed(&self.0).map_err(|error| failed(&error))?;
-        Certificate::read(made.der())
+        let made = params.self_signed(&self.0)?;
+        Ok(Certificate::read(made.der())?)
     }
 
     /// A request (PKCS#10 in DER) that an authority can sign.
-    pub fn request(&self, wanted: &Wanted) -> Result<Vec<u8>, String> {
+    pub fn request(&self, wanted: &Wanted) -> Result<Vec<u8>, IssueError> {
         let mut params = params(wanted)?;
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-        let made = params.serialize_request(&self.0).map_err(|error| failed(&error))?;
+        let made = params.serialize_request(&self.0)?;
         Ok(made.der().to_vec())
     }
 }
 
-fn failed(error: &rcgen::Error) -> String {
-    format!("cannot be made: {error}")
-}
-
-fn params(wanted: &Wanted) -> Result<CertificateParams, String> {
-    let mut params = CertificateParams::new(Vec::<String>::new()).map_err(|error| failed(&error))?;
+fn params(wanted: &Wanted) -> Result<CertificateParams, IssueError> {
+    let mut params = CertificateParams::new(Vec::<String>::new())?;
     for name in &wanted.names {
         let name = match name.parse() {
             Ok(address) => SanType::IpAddress(address),
             Err(_) => {
                 let ascii = name.as_str().try_into();
-                SanType::DnsName(
-                    ascii.map_err(|_| format!("names `{name}`, which is no DNS name (write it in ASCII)"))?,
-                )
+                SanType::DnsName(ascii.map_err(|_| IssueError::InvalidDnsName(name.clone()))?)
             }
         };
         params.subject_alt_names.push(name);

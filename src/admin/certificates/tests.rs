@@ -27,7 +27,7 @@ fn a_pkcs12_file_gives_its_chain_in_order_and_its_key() {
 #[test]
 fn a_pkcs12_file_that_cannot_be_opened_says_why() {
     let check = |file: &[u8], password: &str, expected: &str| match pkcs12::open(file, password) {
-        Err(reason) => assert!(reason.contains(expected), "{reason}"),
+        Err(reason) => assert!(reason.to_string().contains(expected), "{reason}"),
         Ok(_) => panic!("{expected}: it was opened"),
     };
     check(NEW, "wrong", "the password is wrong");
@@ -63,6 +63,7 @@ fn an_old_pkcs12_file_is_refused_with_commands_that_do_make_it_readable() {
     };
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("OLD.p12"), include_bytes!("fixtures/old.p12")).unwrap();
+    let reason = reason.to_string();
     let commands = reason.split('`').nth(1).unwrap();
     let commands = commands
         .replacen("pkcs12 -legacy", "pkcs12 -passin pass:secret -legacy", 1)
@@ -98,8 +99,8 @@ fn a_private_key_is_taken_if_it_is_one_strong_and_open() {
     let check = |text: &str, expected: Option<&str>| match (import_private(text), expected) {
         (Ok(_), None) => {}
         (Err(reason), Some(word)) => {
-            assert!(reason.contains(word), "{reason}");
-            assert!(!reason.contains("planted"), "{reason}");
+            assert!(reason.to_string().contains(word), "{reason}");
+            assert!(!reason.to_string().contains("planted"), "{reason}");
         }
         (found, _) => panic!("{:?}, expected {expected:?}", found.err()),
     };
@@ -119,7 +120,7 @@ fn a_private_key_is_taken_if_it_is_one_strong_and_open() {
     check(&section("ENCRYPTED PRIVATE KEY"), Some("openssl pkey"));
     check(&section("OPENSSH PRIVATE KEY"), Some("is an SSH key"));
     check(&"planted ".repeat(100_000), Some("over the limit"));
-    assert!(issue::generate("rsa-1024").is_err_and(|reason| reason.contains("must be one of")));
+    assert!(issue::generate("rsa-1024").is_err_and(|reason| reason.to_string().contains("must be one of")));
 }
 
 #[test]
@@ -148,7 +149,7 @@ fn a_name_that_is_too_long_for_the_subject_stands_among_the_alternative_names_al
 fn certificates_are_read_from_pem_but_never_beside_a_private_key() {
     let check = |text: &str, expected: Result<usize, &str>| match (pem::certificates(text), expected) {
         (Ok(found), Ok(count)) => assert_eq!(found.len(), count),
-        (Err(reason), Err(word)) => assert!(reason.contains(word), "{reason}"),
+        (Err(reason), Err(word)) => assert!(reason.to_string().contains(word), "{reason}"),
         (found, _) => panic!("{found:?}, expected {expected:?}"),
     };
     check(RSA.0, Ok(1));
@@ -184,7 +185,7 @@ fn a_revocation_list_is_read_from_pem_and_from_base64() {
         ("x".repeat(limits::REVOCATION_TEXT_BYTES_MAX + 1), "over the limit"),
     ] {
         let reason = pem::revocation_list(&text).unwrap_err();
-        assert!(reason.contains(word), "{reason}");
+        assert!(reason.to_string().contains(word), "{reason}");
     }
 }
 
@@ -219,7 +220,7 @@ fn a_chain_is_taken_in_its_order_in_its_days_with_its_key_and_for_servers() {
         expected,
     ) {
         (Ok(()), None) => {}
-        (Err(reason), Some(word)) => assert!(reason.contains(word), "{reason}"),
+        (Err(reason), Some(word)) => assert!(reason.to_string().contains(word), "{reason}"),
         (found, _) => panic!("{found:?}, expected {expected:?}"),
     };
     check((vec![one.clone()], key(&good)), None);

@@ -139,10 +139,8 @@ async fn remove(
             Err(_) => shown(&part),
         };
         remover.journal.record(Event::NodeRemoved {
-            actor: by.to_string(),
-            from: by.origin.to_string(),
+            request: by.audit(&removed),
             target,
-            failed: removed.as_ref().err().map(|problem| problem.detail.clone()),
         });
         removed
     };
@@ -205,7 +203,7 @@ async fn reseal_one(api: &Arc<AdminApi>, caller: &Caller, object: &Object<Spec>)
     let transaction = reseal::transaction(&*api.cluster, object).await;
     let transaction = transaction.map_err(|error| Problem::new(ProblemKind::NodeOperationFailed, error.to_string()))?;
     let request = border::random().map(RequestId);
-    let request = request.map_err(|error| Problem::new(ProblemKind::Internal, error.to_string()))?;
+    let request = request.map_err(|error| Problem::new(ProblemKind::Internal, error.to_string().to_string()))?;
     let request = Asked::new(api, request, caller, &[b"reseal", reseal_label(object).as_bytes()]).await?;
     change::make(api, caller, transaction, request).await.map(|_| ())
 }
@@ -218,10 +216,8 @@ async fn lead(
     let moving = async move {
         let moved = move_leadership(&api, &caller, &part).await;
         api.journal.record(Event::LeadershipMoved {
-            actor: caller.to_string(),
-            from: caller.origin.to_string(),
+            request: caller.audit(&moved),
             target: moved.as_ref().map_or_else(|_| shown(&part), String::clone),
-            failed: moved.as_ref().err().map(|problem| problem.detail.clone()),
         });
         moved
     };
@@ -262,10 +258,8 @@ async fn join_token(
     let issuing = async move {
         let token = issue_token(&api, &caller, Duration::from_secs(seconds)).await;
         api.journal.record(Event::JoinTokenIssued {
-            actor: caller.to_string(),
-            from: caller.origin.to_string(),
+            request: caller.audit(&token),
             valid_seconds: seconds,
-            failed: token.as_ref().err().map(|problem| problem.detail.clone()),
         });
         token
     };

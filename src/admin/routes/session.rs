@@ -66,7 +66,21 @@ pub struct Asked<T> {
     /// What the membership knows of it.
     pub member: Member,
     /// Its answer, or why there is none.
-    pub answer: Result<T, String>,
+    pub answer: Result<T, MemberError>,
+}
+
+/// Why a member gave no usable response.
+#[derive(Debug, thiserror::Error)]
+pub enum MemberError {
+    /// The member could not be reached.
+    #[error("{0}")]
+    Unreachable(String),
+    /// The member rejected the request.
+    #[error("it refused to answer: {0}")]
+    Rejected(String),
+    /// The request or the response could not be encoded or decoded.
+    #[error(transparent)]
+    Message(#[from] peers::PeerMessageError),
 }
 
 /// Asks every member, all at once.
@@ -75,19 +89,18 @@ pub async fn ask<Q: Serialize, T: DeserializeOwned>(
     route: &'static str,
     question: &Q,
 ) -> Vec<Asked<T>> {
-    let question = peers::encode(question);
     let members = api.cluster.status().members;
     join_all(members.into_iter().map(|(id, member)| {
-        let question = question.clone();
+        let question = peers::encode(question);
+        let call = async move {
+            match api.cluster.call(id, route, question?, limits::PEER_DEADLINE).await {
+                Ok(bytes) => Ok(peers::decode(route, &bytes)?),
+                Err(PeerError::Unreachable(reason)) => Err(MemberError::Unreachable(reason)),
+                Err(PeerError::Refused(reason)) => Err(MemberError::Rejected(reason)),
+            }
+        };
         async move {
-            let answer = match question {
-                Ok(question) => match api.cluster.call(id, route, question, limits::PEER_DEADLINE).await {
-                    Ok(bytes) => peers::decode(route, &bytes),
-                    Err(PeerError::Unreachable(reason)) => Err(reason),
-                    Err(PeerError::Refused(reason)) => Err(format!("it refused to answer: {reason}")),
-                },
-                Err(reason) => Err(reason),
-            };
+            let answer = call.await;
             Asked { id, member, answer }
         }
     }))
@@ -128,7 +141,7 @@ async fn list_sessions(
                     found.extend(answer.sessions.into_iter().map(|row| (row, name.clone())));
                 }
             }
-            Err(reason) if is_meant => unreachable.push(json!({ "node": name, "reason": reason })),
+            Err(reason) if is_meant => unreachable.push(json!({ "node": name, "reason": reason.to_string() })),
             // Nobody misses its sessions.
             Err(_) => {}
         }
@@ -161,12 +174,10 @@ async fn close(
         .map_err(|error| Problem::new(ProblemKind::Malformed, format!("{error}")))?;
     let closing = async move {
         let closed = close_anywhere(&api, &caller, id).await;
-        api.journal.record(Event::SessionCloseAsked {
-            actor: caller.to_string(),
-            from: caller.origin.to_string(),
-            session: id.to_string(),
+        api.journal.record(Event::SessionCloseRequested {
+            request: caller.audit(&closed),
+            session: id,
             target: closed.as_ref().ok().cloned(),
-            failed: closed.as_ref().err().map(|problem| problem.detail.clone()),
         });
         closed
     };
@@ -184,7 +195,7 @@ async fn close_anywhere(api: &AdminApi, caller: &Caller, id: SessionId) -> Resul
         match node.answer {
             Ok(answer) if answer.closed => return Ok(node.member.name),
             Ok(_) => {}
-            Err(reason) => unreachable.push(json!({ "node": node.member.name, "reason": reason })),
+            Err(reason) => unreachable.push(json!({ "node": node.member.name, "reason": reason.to_string() })),
         }
     }
     if unreachable.is_empty() {

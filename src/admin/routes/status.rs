@@ -19,6 +19,19 @@ use crate::admin::{AdminApi, change};
 pub fn routes() -> Vec<Route> {
     let text = || of_type("string");
     let number = || of_type("integer");
+    let worker = fields(&[
+        ("name", text()),
+        (
+            "kind",
+            json!({ "type": "string", "enum": ["essential", "housekeeping"] }),
+        ),
+        (
+            "state",
+            json!({ "type": "string", "enum": ["running", "restarting", "crash-looping", "stopped"] }),
+        ),
+        ("restarts", number()),
+        ("last_error", json!({ "type": ["string", "null"] })),
+    ]);
     let known = fields(&[
         ("version", text()),
         ("cluster", text()),
@@ -31,6 +44,7 @@ pub fn routes() -> Vec<Route> {
         ("applied", number()),
         ("health", of_type("object")),
         ("sessions", number()),
+        ("workers", list(worker)),
         ("nodes", list(of_type("object"))),
     ]);
     let doc = Doc::new("The cluster as this node sees it, quorum or not", known);
@@ -53,7 +67,7 @@ async fn status(State(api): State<Arc<AdminApi>>) -> Response {
                     shown["enforced"] = report.revision.into();
                     shown["failures"] = report.failures.into_iter().chain(report.advice).collect();
                 }
-                Err(reason) => shown["unreachable"] = reason.into(),
+                Err(reason) => shown["unreachable"] = reason.to_string().into(),
             }
             shown
         })
@@ -73,6 +87,7 @@ async fn status(State(api): State<Arc<AdminApi>>) -> Response {
         "state_hash": now.state_hash,
         "health": now.standing,
         "sessions": api.registry.count(),
+        "workers": (api.health.workers)(),
         "nodes": nodes,
     });
     change::json(StatusCode::OK, &body)

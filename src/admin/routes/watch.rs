@@ -256,8 +256,8 @@ impl Watcher {
                 _ = beat.tick() => text = event("heartbeat", Some(self.cursor), &json!({ "revision": self.cursor })),
                 () = self.frames.closed() => return End::Left,
             }
-            if let Err(reason) = self.allowed() {
-                return End::Revoked(reason);
+            if let Err(end) = self.allowed() {
+                return end;
             }
             match changes.since(self.cursor) {
                 Err(_) => return End::Behind,
@@ -298,7 +298,7 @@ impl Watcher {
                 self.send(std::mem::take(&mut text)).await?;
                 self.cursor = whole_until;
                 // There may be much to tell, and a reader may take its time.
-                self.allowed().map_err(End::Revoked)?;
+                self.allowed()?;
             }
         }
         self.send(text).await?;
@@ -318,14 +318,15 @@ impl Watcher {
         }
     }
 
-    fn allowed(&self) -> Result<(), String> {
+    /// Fails with [`End::Revoked`] if the caller may no longer watch.
+    fn allowed(&self) -> Result<(), End> {
         if let Some(reason) = self.api.banned(self.caller.origin) {
-            return Err(reason);
+            return Err(End::Revoked(reason));
         }
         let role = authority(&self.api.cluster.view(), &self.caller.actor, self.api.clock.now());
-        let role = role.map_err(|denial| denial.to_string())?;
+        let role = role.map_err(|denial| End::Revoked(denial.to_string()))?;
         if role < AdminRole::Viewer {
-            return Err(format!("the role {} may not watch", role.as_str()));
+            return Err(End::Revoked(format!("the role {} may not watch", role.as_str())));
         }
         Ok(())
     }

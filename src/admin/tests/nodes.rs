@@ -42,7 +42,7 @@ async fn sessions_of_all_nodes_are_listed_and_closed_and_silent_nodes_are_named(
     assert_eq!(close(1).await.body["node"], "node-1");
     assert!(first.session().check().is_err());
     {
-        let mut peers = node.cluster.peers.lock().unwrap();
+        let mut peers = node.cluster.peers.lock();
         let here = peers[&NodeId(1)].clone();
         peers.insert(NodeId(2), here);
     }
@@ -55,7 +55,7 @@ async fn sessions_of_all_nodes_are_listed_and_closed_and_silent_nodes_are_named(
 async fn a_node_with_more_sessions_than_it_lists_at_a_time_goes_on_from_where_it_is_asked() {
     let node = Node::new();
     let _live = [1, 2, 3].map(|id| session(&node, id));
-    let here = node.cluster.peers.lock().unwrap()[&NodeId(1)].clone();
+    let here = node.cluster.peers.lock()[&NodeId(1)].clone();
     for (question, expected) in [
         (json!({}), 3),
         (json!({ "after": format!("{:032x}", 2) }), 1),
@@ -84,30 +84,30 @@ async fn a_wait_tells_of_each_member_what_it_has_enforced() {
         enforced["node-2"],
         json!({ "state": "unreachable", "reason": "connection refused" })
     );
-    *node.enforced.lock().unwrap() = EnforcementReport::default();
+    *node.enforced.lock() = EnforcementReport::default();
     let pending = wait().await;
     assert_eq!(pending["node-1"]["state"], "pending");
-    *node.enforced.lock().unwrap() = EnforcementReport {
+    *node.enforced.lock() = EnforcementReport {
         revision: 100,
         failures: vec!["service `sftp`: port 22 is in use".to_owned()],
-        advice: Some("clock: it is ahead".to_owned()),
+        advice: vec!["clock: it is ahead".to_owned()],
     };
     let failed = put("host-keys/main", 1).await;
     assert_eq!(failed["node-1"]["state"], "failed");
     assert_eq!(failed["node-1"]["reason"], "service `sftp`: port 22 is in use");
     // An account has nothing to do with the port.
     assert_eq!(wait().await["node-1"], json!({ "state": "enforced" }));
-    *node.enforced.lock().unwrap() = EnforcementReport::default();
+    *node.enforced.lock() = EnforcementReport::default();
     {
         // Once all members answer, the wait ends with the last of them, and not with its time.
-        let mut peers = node.cluster.peers.lock().unwrap();
+        let mut peers = node.cluster.peers.lock();
         let here = peers[&NodeId(1)].clone();
         peers.insert(NodeId(2), here);
     }
     let report = node.enforced.clone();
     tokio::spawn(async move {
         tokio::time::sleep(std::time::Duration::from_millis(300)).await;
-        report.lock().unwrap().revision = 100;
+        report.lock().revision = 100;
     });
     assert_eq!(put("accounts/alice", 60).await["node-1"]["state"], "enforced");
 }
@@ -171,7 +171,7 @@ async fn health_and_metrics_answer_without_a_token() {
             .unwrap()
             .starts_with("text/plain")
     );
-    node.ready.lock().unwrap().reasons.push("it is draining".to_owned());
+    node.ready.lock().reasons.push("it is draining".to_owned());
     let ready = get("/health/ready").await;
     assert_eq!(
         (ready.status, &ready.body["reasons"][0]),

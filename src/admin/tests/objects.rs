@@ -360,7 +360,7 @@ async fn a_change_whose_outcome_is_unknown_is_not_recorded_as_refused() {
     let file = std::fs::read_dir(folder.path()).unwrap().next().unwrap().unwrap();
     let told = std::fs::read_to_string(file.path()).unwrap();
     assert!(
-        told.contains("\"change-unknown\"") && told.lines().count() == 1,
+        told.contains("\"change-outcome-unknown\"") && told.lines().count() == 1,
         "{told}"
     );
 }

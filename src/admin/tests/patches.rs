@@ -145,7 +145,7 @@ async fn patches_at_the_same_time_are_tried_again_and_only_what_is_answered_as_r
         .map(|file| std::fs::read_to_string(file.unwrap().path()).unwrap())
         .collect();
     let refused = made.iter().filter(|status| **status == 412).count();
-    assert_eq!(told.matches("\"change-refused\"").count(), refused, "{told}");
+    assert_eq!(told.matches("\"change-rejected\"").count(), refused, "{told}");
     assert_eq!(
         told.matches("\"catalog-changed\"").count(),
         1 + made.len() - refused,

@@ -145,7 +145,7 @@ fn a_certificate_that_nobody_may_use_is_refused_with_the_reason() {
     for (change, word) in table {
         match (read(&certificate(&authority, change)), word) {
             (Ok(_), None) => {}
-            (Err(reason), Some(word)) => assert!(reason.contains(word), "{word}: {reason}"),
+            (Err(reason), Some(word)) => assert!(reason.to_string().contains(word), "{word}: {reason}"),
             (result, word) => panic!("{word:?}: {result:?}"),
         }
     }
@@ -286,13 +286,13 @@ fn a_certificate_proves_nothing_once_the_service_is_gone_that_trusted_its_author
         (&gone, &authority, Some("gone")),
         (&gone, &stranger, Some("gone")),
     ] {
-        *world.view.lock().unwrap() = Arc::new(view.clone());
+        *world.view.lock() = Arc::new(view.clone());
         let shown = certificate_of(authority, (0, u64::MAX), for_alice);
         let from = HERE.parse().unwrap();
         let proven = world.authenticator.certificate("alice", &shown, &name("sftp"), from);
         match (proven, word) {
             (Ok(_), None) => {}
-            (Err(refused), Some(word)) => assert!(refused.reason.contains(word), "{word}: {refused}"),
+            (Err(refused), Some(word)) => assert!(refused.to_string().contains(word), "{word}: {refused}"),
             (result, word) => panic!("{word:?}: {result:?}"),
         }
     }
@@ -311,12 +311,12 @@ fn another_authoritys_name_on_a_certificate_does_not_help() {
     mixed[forged.len() - key..forged.len() - signature].copy_from_slice(&genuine[from..to]);
     let mixed = Certificate::from_bytes(&mixed).unwrap();
     assert_eq!(mixed.signature_key(), real.public_key().key_data());
-    assert!(read(&mixed).unwrap_err().contains("not signed"));
+    assert!(read(&mixed).unwrap_err().to_string().contains("not signed"));
 }
 
 #[test]
 fn a_certificate_by_a_weak_authority_is_refused() {
     let pair = russh::keys::ssh_key::private::RsaKeypair::random(&mut safe_rng(), 1024).unwrap();
     let weak = certificate(&PrivateKey::from(pair), for_alice);
-    assert!(read(&weak).unwrap_err().contains("1024"));
+    assert!(read(&weak).unwrap_err().to_string().contains("1024"));
 }

@@ -52,10 +52,10 @@ fn of_alice(issuer: &Issuer, change: impl FnOnce(&mut CertificateParams)) -> Cli
 }
 
 #[track_caller]
-fn check(found: Result<(), String>, expected: Option<&str>, what: &str) {
+fn check(found: Result<(), impl ToString + std::fmt::Debug>, expected: Option<&str>, what: &str) {
     match (found, expected) {
         (Ok(()), None) => {}
-        (Err(reason), Some(word)) => assert!(reason.contains(word), "{what}: {reason}"),
+        (Err(reason), Some(word)) => assert!(reason.to_string().contains(word), "{what}: {reason:?}"),
         (found, _) => panic!("{what}: {found:?}, expected {expected:?}"),
     }
 }
@@ -274,11 +274,11 @@ fn asked(view: View, made: &Made, claimed: &str) -> Result<String, String> {
     let der = made.certificate.der().to_vec().into();
     let certificate = authenticator
         .shown_certificate(&[der], &named("ftps"))
-        .map_err(|refused| refused.reason)?
+        .map_err(|refused| refused.to_string())?
         .ok_or("nothing was shown")?;
     let principal = authenticator
         .client_certificate(claimed, &certificate, &named("ftps"), HERE.parse().unwrap())
-        .map_err(|refused| refused.reason)?;
+        .map_err(|refused| refused.to_string())?;
     assert_eq!(principal.credential, Credential::ClientCertificate(certificate));
     Ok(principal.account.to_string())
 }
@@ -341,7 +341,7 @@ fn a_shown_certificate_lets_in_the_claimed_account_alone() {
         view.accounts.insert(named("alice"), object("alice", account(change)));
         match (asked(view, made, claimed), expected) {
             (Ok(found), Ok(expected)) => assert_eq!(found, expected, "{what}"),
-            (Err(reason), Err(word)) => assert!(reason.contains(word), "{what}: {reason}"),
+            (Err(reason), Err(word)) => assert!(reason.to_string().contains(word), "{what}: {reason:?}"),
             (found, _) => panic!("{what}: {found:?}, expected {expected:?}"),
         }
     }

@@ -4,9 +4,9 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
 
 use ipnet::IpNet;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -165,7 +165,7 @@ impl Ledger {
     /// Takes in the report of the node `from`; gives the sums.
     pub fn enter(&self, from: u64, report: &FailureReport, settings: &Settings, now: Instant) -> Totals {
         let memory = settings.failure_window.0;
-        let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut table = self.table.lock();
         let mut sum = |whose: Whose, failures: u32, settled: u32| {
             let mut told = table.remove(&whose).unwrap_or_default();
             told.retain(|_, told| now.duration_since(told.at) < memory);
@@ -210,7 +210,7 @@ impl Ledger {
 
     /// Bans were made for these, which `report` asked for: counting begins anew, and `totals` say so to its node.
     pub fn settle(&self, bans: &[(Name, Ban)], report: &FailureReport, totals: &mut Totals) {
-        let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut table = self.table.lock();
         for (_, ban) in bans {
             let whose = match &ban.target {
                 BanTarget::Network(network) => {
@@ -311,7 +311,7 @@ fn account_ban_name(account: &Name) -> Option<Name> {
     Name::parse(&plain)
         .or_else(|_| {
             let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, account.as_str().as_bytes());
-            let hex: String = digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+            let hex = hex::encode(digest);
             Name::parse(&format!("auto-account-{hex}"))
         })
         .ok()

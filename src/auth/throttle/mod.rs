@@ -7,10 +7,11 @@ mod ledger;
 mod wider;
 
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::bans::{Bans, Kept, LatestBans};
@@ -19,6 +20,7 @@ use super::limits::{KNOWN_MAX, KNOWN_SECONDS, TALLY_WAIT};
 use super::table::Table;
 use crate::catalog::{Settings, View, ViewSource};
 use crate::clock::{Clock, UnixMillis};
+use crate::session::places::LeaderError;
 
 pub use ledger::{FailureReport, Ledger, Tallied, Totals};
 pub use wider::Wider;
@@ -48,7 +50,7 @@ pub trait Leader: Send + Sync + 'static {
     fn standing(&self) -> Standing;
 
     /// Tells it what this node has counted. Where that led to a ban, the answer comes once this node's view has it.
-    fn report(&self, report: FailureReport) -> BoxFuture<'static, Result<Totals, String>>;
+    fn report(&self, report: FailureReport) -> BoxFuture<'static, Result<Totals, LeaderError>>;
 }
 
 /// A node on its own: nobody counts but itself.
@@ -63,8 +65,8 @@ impl Leader for Alone {
         }
     }
 
-    fn report(&self, _report: FailureReport) -> BoxFuture<'static, Result<Totals, String>> {
-        Box::pin(async { Err("this node is on its own".to_owned()) })
+    fn report(&self, _report: FailureReport) -> BoxFuture<'static, Result<Totals, LeaderError>> {
+        Box::pin(async { Err(LeaderError::NoLeader) })
     }
 }
 
@@ -242,7 +244,7 @@ impl Throttle {
         let counting = tokio::spawn(tokio::time::timeout(TALLY_WAIT, self.leader.report(report)));
         let totals = match counting.await {
             Ok(Ok(Ok(totals))) => totals,
-            Ok(Ok(Err(reason))) => return tracing::debug!(reason, "a failed login is counted on this node alone"),
+            Ok(Ok(Err(reason))) => return tracing::debug!(%reason, "a failed login is counted on this node alone"),
             Ok(Err(_)) | Err(_) => return tracing::debug!("the leader did not count a failed login in time"),
         };
         self.learn(address, totals.address, totals.address_banned);
@@ -325,7 +327,7 @@ impl Throttle {
         };
         let memory = (self.views)().settings().failure_window.0;
         let whose = (claimed.to_owned(), network);
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         let forgave = known.get(&whose).map(|known| known.forgave);
         let forgave = forgave.filter(|at| now.duration_since(*at) < memory);
         let latest = Known {
@@ -340,7 +342,7 @@ impl Throttle {
         let Whose::Address(network) = Whose::address(from) else {
             return false;
         };
-        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.known.lock();
         known
             .get(&(claimed.to_owned(), network))
             .is_some_and(|known| known.last.elapsed() < Duration::from_secs(KNOWN_SECONDS))

@@ -19,17 +19,17 @@ struct Member(Arc<Cluster>, u64);
 
 impl Leader for Member {
     fn standing(&self) -> Standing {
-        *self.0.standing.lock().unwrap()
+        *self.0.standing.lock()
     }
 
-    fn report(&self, report: FailureReport) -> BoxFuture<'static, Result<Totals, String>> {
+    fn report(&self, report: FailureReport) -> BoxFuture<'static, Result<Totals, LeaderError>> {
         let (cluster, node) = (self.0.clone(), self.1);
         Box::pin(async move {
-            if !cluster.standing.lock().unwrap().is_led {
-                return Err("no leader".to_owned());
+            if !cluster.standing.lock().is_led {
+                return Err(LeaderError::NoLeader);
             }
-            let ledger = cluster.ledger.lock().unwrap();
-            let mut latest = cluster.view.lock().unwrap();
+            let ledger = cluster.ledger.lock();
+            let mut latest = cluster.view.lock();
             let mut view = View::clone(&latest);
             let mut totals = ledger.enter(node, &report, &view.settings(), Instant::now());
             let due = ledger.due(&latest, &report, &totals, UnixMillis(0));
@@ -78,7 +78,7 @@ fn cluster(per_address: u32, per_account: u32) -> (Arc<Cluster>, Vec<Throttle>) 
 fn started(cluster: &Arc<Cluster>, node: u64, at: i64) -> Throttle {
     let views: ViewSource = {
         let cluster = cluster.clone();
-        Arc::new(move || cluster.view.lock().unwrap().clone())
+        Arc::new(move || cluster.view.lock().clone())
     };
     let member = Member(cluster.clone(), node);
     Throttle::new(views, Clock::fixed(UnixMillis(at)), Arc::new(member))
@@ -119,7 +119,7 @@ fn neighbour(network: u16) -> IpAddr {
 }
 
 fn bans(cluster: &Cluster) -> Vec<String> {
-    let view = cluster.view.lock().unwrap();
+    let view = cluster.view.lock();
     view.bans.keys().map(|name| name.as_str().to_owned()).collect()
 }
 
@@ -131,7 +131,7 @@ impl Leader for Remote {
         self.0.standing()
     }
 
-    fn report(&self, report: FailureReport) -> BoxFuture<'static, Result<Totals, String>> {
+    fn report(&self, report: FailureReport) -> BoxFuture<'static, Result<Totals, LeaderError>> {
         let counted = self.0.report(report);
         Box::pin(async move {
             tokio::task::yield_now().await;
@@ -144,7 +144,7 @@ impl Leader for Remote {
 async fn who_hangs_up_before_the_answer_has_guessed_all_the_same() {
     let (one, _) = cluster(3, 0);
     let (views, leader) = (one.clone(), Remote(Member(one.clone(), 1)));
-    let views: ViewSource = Arc::new(move || views.view.lock().unwrap().clone());
+    let views: ViewSource = Arc::new(move || views.view.lock().clone());
     let node = Throttle::new(views, Clock::fixed(UnixMillis(0)), Arc::new(leader));
     for _ in 0..3 {
         assert!(node.failed("alice", HERE).now_or_never().is_none());
@@ -183,9 +183,9 @@ async fn who_guesses_from_ever_new_ipv6_networks_is_banned_with_the_network_arou
         let (cluster, nodes) = cluster(10, 0);
         assert_eq!(sprays(&nodes, step).await, expected, "{ban}");
         assert_eq!(bans(&cluster), [ban]);
-        let mut view = View::clone(&cluster.view.lock().unwrap());
+        let mut view = View::clone(&cluster.view.lock());
         view.bans.clear();
-        *cluster.view.lock().unwrap() = Arc::new(view);
+        *cluster.view.lock() = Arc::new(view);
         assert_eq!(sprays(&nodes, step).await, expected, "{ban}, after it was lifted");
     }
 }
@@ -234,7 +234,7 @@ async fn who_guesses_by_ipv4_through_a_translator_is_banned_alone() {
 async fn who_mistypes_and_signs_in_by_turns_does_not_ban_the_neighbours() {
     for is_led in [true, false] {
         let (cluster, nodes) = cluster(10, 0);
-        cluster.standing.lock().unwrap().is_led = is_led;
+        cluster.standing.lock().is_led = is_led;
         for turn in 0..120 {
             let node = &nodes[turn % nodes.len()];
             node.failed("alice", neighbour(0)).await;
@@ -254,7 +254,7 @@ async fn who_mistypes_and_signs_in_by_turns_does_not_ban_the_neighbours() {
 #[tokio::test]
 async fn without_a_leader_each_node_allows_its_share_to_wider_networks_too() {
     let (cluster, nodes) = cluster(10, 0);
-    cluster.standing.lock().unwrap().is_led = false;
+    cluster.standing.lock().is_led = false;
     assert_eq!(sprays(&nodes, 1).await, 39, "13 on each of 3 nodes");
 }
 
@@ -263,7 +263,7 @@ async fn the_leader_lists_all_bans_once_and_not_at_each_failed_login() {
     let (cluster, nodes) = cluster(10, 0);
     let listed = async || {
         nodes[0].failed("alice", HERE).await;
-        cluster.ledger.lock().unwrap().bans.0.known().unwrap()
+        cluster.ledger.lock().bans.0.known().unwrap()
     };
     let first = listed().await;
     assert!(Arc::ptr_eq(&first, &listed().await));
@@ -293,9 +293,9 @@ async fn a_lifted_ban_leaves_nothing_counted() {
     let (cluster, nodes) = cluster(5, 0);
     let all: Vec<_> = nodes.iter().collect();
     assert_eq!(tries(&all, "alice", HERE).await, 5);
-    let mut view = View::clone(&cluster.view.lock().unwrap());
+    let mut view = View::clone(&cluster.view.lock());
     view.bans.clear();
-    *cluster.view.lock().unwrap() = Arc::new(view);
+    *cluster.view.lock() = Arc::new(view);
     assert_eq!(tries(&all, "alice", HERE).await, 5);
 }
 
@@ -303,13 +303,13 @@ async fn a_lifted_ban_leaves_nothing_counted() {
 async fn an_account_whose_ban_was_lifted_has_all_its_tries_whoever_leads_by_then() {
     let (cluster, nodes) = cluster(0, 4);
     assert_eq!(tries(&[&nodes[0]], "alice", HERE).await, 4);
-    let mut view = View::clone(&cluster.view.lock().unwrap());
+    let mut view = View::clone(&cluster.view.lock());
     view.bans.clear();
-    *cluster.view.lock().unwrap() = Arc::new(view);
-    cluster.standing.lock().unwrap().is_led = false;
+    *cluster.view.lock() = Arc::new(view);
+    cluster.standing.lock().is_led = false;
     assert_eq!(nodes[0].keeps_out("alice", THERE, Proof::Password), None);
-    cluster.standing.lock().unwrap().is_led = true;
-    *cluster.ledger.lock().unwrap() = Ledger::default();
+    cluster.standing.lock().is_led = true;
+    *cluster.ledger.lock() = Ledger::default();
     assert_eq!(tries(&[&nodes[0]], "alice", HERE).await, 4);
 }
 
@@ -326,7 +326,7 @@ async fn a_ban_of_an_account_for_guesses_does_not_shut_its_owner_out() {
     assert!(!out(0, THERE, Proof::Password), "where alice signed in from");
     assert!(out(1, THERE, Proof::Password), "a node at which she did not");
     // An administrator's ban holds for all of it.
-    let mut view = View::clone(&cluster.view.lock().unwrap());
+    let mut view = View::clone(&cluster.view.lock());
     let ban = crate::catalog::Ban {
         target: crate::catalog::BanTarget::Account(Name::parse("alice").unwrap()),
         reason: String::new(),
@@ -334,7 +334,7 @@ async fn a_ban_of_an_account_for_guesses_does_not_shut_its_owner_out() {
         automatic: false,
     };
     view.bans.insert(Name::parse("abuse").unwrap(), object("abuse", ban));
-    *cluster.view.lock().unwrap() = Arc::new(view);
+    *cluster.view.lock() = Arc::new(view);
     let out = |node: usize, from, proof| nodes[node].keeps_out("alice", from, proof).is_some();
     assert!(out(0, THERE, Proof::Password) && out(0, THERE, Proof::Key));
 }
@@ -422,11 +422,11 @@ async fn an_allowed_network_is_never_delayed_or_banned() {
 #[tokio::test]
 async fn without_a_leader_each_node_allows_its_share() {
     let (cluster, nodes) = cluster(10, 0);
-    cluster.standing.lock().unwrap().is_led = false;
+    cluster.standing.lock().is_led = false;
     let all: Vec<_> = nodes.iter().collect();
     assert_eq!(tries(&all, "alice", HERE).await, 9, "3 on each of 3 nodes");
     // With a leader again, its count goes on from what each node has counted.
-    cluster.standing.lock().unwrap().is_led = true;
+    cluster.standing.lock().is_led = true;
     assert_eq!(tries(&all, "alice", HERE).await, 3);
     assert_eq!(bans(&cluster), ["auto-address-192.0.2.1"]);
 }

@@ -5,7 +5,7 @@ use super::*;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_parts_of_a_file_are_applied_though_a_node_is_down_and_that_is_told() {
     let served = Served::new().await;
-    served.node.cluster.peers.lock().unwrap().remove(&NodeId(2));
+    served.node.cluster.peers.lock().remove(&NodeId(2));
     let group = |number: usize| serde_json::json!({ "kind": "group", "name": format!("g{number}"), "spec": {} });
     let groups: serde_json::Value = (0..=limits::BATCH).map(group).collect();
     let file = served.write("groups.json", &groups.to_string());

@@ -201,12 +201,12 @@ struct Served {
 impl Served {
     async fn new() -> Self {
         let node = Node::new();
-        let here = node.cluster.peers.lock().unwrap()[&NodeId(1)].clone();
-        node.cluster.peers.lock().unwrap().insert(NodeId(2), here);
+        let here = node.cluster.peers.lock()[&NodeId(1)].clone();
+        node.cluster.peers.lock().insert(NodeId(2), here);
         let folder = tempfile::tempdir().unwrap();
         let (stop, stopped) = watch::channel(false);
         let socket = serve::bind_socket(&folder.path().join(SOCKET_NAME)).unwrap();
-        tokio::spawn(serve::serve_socket(socket, node.api.router(), stopped));
+        tokio::spawn(serve::serve_socket(socket.into(), node.api.router(), stopped));
 
         let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
         std::fs::write(folder.path().join("ca.crt"), made.cert.pem()).unwrap();

@@ -247,7 +247,7 @@ async fn authorities_of_clients_are_trusted_by_services_and_accounts_name_certif
 async fn who_waits_for_a_request_learns_that_a_node_is_behind() {
     let served = Served::new().await;
     served.run("certificate request main --name a.example --wait", 0);
-    served.node.cluster.peers.lock().unwrap().remove(&NodeId(2));
+    served.node.cluster.peers.lock().remove(&NodeId(2));
     served.run("certificate request main --name a.example --wait --wait-timeout 1", 6);
     served.run("certificate request main --name a.example", 0);
 }

@@ -41,23 +41,37 @@ pub enum Parsed {
 }
 
 /// Why a header is not taken.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum ProxyError {
     /// The first bytes are no header.
+    #[error(
+        "no PROXY header came from a network that must send one; switch it on in the balancer, or take its \
+                 network out of the service's `proxy_networks`"
+    )]
     Missing,
     /// It is longer than its limit.
+    #[error("the PROXY header is longer than its limit")]
     TooLong,
     /// It breaks the specification; the text says where.
+    #[error("the PROXY header is malformed: {0}")]
     Malformed(&'static str),
     /// It is for something other than TCP over IP, or of another version.
+    #[error("the PROXY header is of an unknown version, or not for TCP over IP")]
     Unsupported,
     /// Its checksum is wrong.
+    #[error("the checksum of the PROXY header is wrong")]
     Checksum,
     /// The connection ended within it.
+    #[error("the connection ended within the PROXY header")]
     Ended,
     /// It did not come in time.
+    #[error("the PROXY header did not come in time")]
     Late,
     /// A client that is no trusted balancer sent one.
+    #[error(
+        "a PROXY header came from an address that is not trusted to send one; if it is a balancer's, add its \
+                 network to the service's `proxy_networks`"
+    )]
     Stranger,
 }
 
@@ -88,29 +102,6 @@ impl ProxyError {
         }
     }
 }
-
-impl std::fmt::Display for ProxyError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Missing => f.write_str(
-                "no PROXY header came from a network that must send one; switch it on in the balancer, or take its \
-                 network out of the service's `proxy_networks`",
-            ),
-            Self::TooLong => f.write_str("the PROXY header is longer than its limit"),
-            Self::Malformed(what) => write!(f, "the PROXY header is malformed: {what}"),
-            Self::Unsupported => f.write_str("the PROXY header is of an unknown version, or not for TCP over IP"),
-            Self::Checksum => f.write_str("the checksum of the PROXY header is wrong"),
-            Self::Ended => f.write_str("the connection ended within the PROXY header"),
-            Self::Late => f.write_str("the PROXY header did not come in time"),
-            Self::Stranger => f.write_str(
-                "a PROXY header came from an address that is not trusted to send one; if it is a balancer's, add its \
-                 network to the service's `proxy_networks`",
-            ),
-        }
-    }
-}
-
-impl std::error::Error for ProxyError {}
 
 /// Reads a header from the first bytes of a connection. Bytes after it are not looked at. Never asks for more once
 /// what is there cannot become a header, so that a peer that speaks something else is refused at once.

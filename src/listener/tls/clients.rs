@@ -16,6 +16,7 @@ use rustls_pki_types::{CertificateDer, UnixTime};
 
 use crate::catalog::{Authority, ClientCertificates};
 use crate::clock::UnixMillis;
+use crate::listener::tls::TlsConfigError;
 use crate::x509::{Certificate, Facts, RevocationList, is_taken_back};
 
 /// Judges by these authorities. A certificate authority without a list revokes nothing: what its certificates are
@@ -36,7 +37,7 @@ pub(super) fn verifier(
     mode: ClientCertificates,
     authorities: &[&Authority],
     provider: &Arc<CryptoProvider>,
-) -> Result<Arc<dyn ClientCertVerifier>, String> {
+) -> Result<Arc<dyn ClientCertVerifier>, TlsConfigError> {
     if mode == ClientCertificates::Off {
         return Ok(WebPkiClientVerifier::no_client_auth());
     }
@@ -48,16 +49,14 @@ pub(super) fn verifier(
         }
         roots
             .add(certificate.der().to_vec().into())
-            .map_err(|error| format!("an authority's certificate cannot be used: {error}"))?;
+            .map_err(TlsConfigError::Authority)?;
     }
     let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone());
     let builder = match mode {
         ClientCertificates::Required => builder,
         _ => builder.allow_unauthenticated(),
     };
-    let inner = builder
-        .build()
-        .map_err(|error| format!("client certificates cannot be judged: {error}"))?;
+    let inner = builder.build().map_err(TlsConfigError::Verifier)?;
     let due = authorities.iter().flat_map(|authority| authority.lists_due());
     Ok(Arc::new(Clients {
         inner,

@@ -10,6 +10,7 @@ use super::{algorithms, clients};
 use crate::catalog::{Authority, ClientCertificates, TlsSettings};
 use crate::clock::Clock;
 use crate::ids::Name;
+use crate::listener::tls::TlsConfigError;
 use crate::x509::sha256;
 
 /// What a configuration is made of.
@@ -44,18 +45,20 @@ impl Built {
     ///
     /// # Errors
     /// A clause that says what is missing.
-    pub fn new(ingredients: Ingredients<'_>, former: Option<&Self>) -> Result<Self, String> {
+    pub fn new(ingredients: Ingredients<'_>, former: Option<&Self>) -> Result<Self, TlsConfigError> {
         let settings = ingredients.settings;
         if ingredients.identities.is_empty() {
-            return Err("none of its certificates is usable; give it one: argosy certificate create".to_owned());
+            return Err(TlsConfigError::NoUsableCertificate);
         }
-        let provider = algorithms::provider(settings, &[])
-            .map_err(|unfit| format!("its settings cannot be used: `tls.{}` {}", unfit.field, unfit.reason))?;
+        let provider = algorithms::provider(settings, &[]).map_err(|unfit| TlsConfigError::Setting {
+            field: unfit.field.to_string(),
+            reason: unfit.reason,
+        })?;
         let verifier = clients::verifier(settings.client_certificates, &ingredients.authorities, &provider)?;
         let trust = trust(settings.client_certificates, &ingredients.authorities);
         let mut config = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&algorithms::versions(settings))
-            .map_err(|error| format!("its settings cannot be used: {error}"))?
+            .map_err(TlsConfigError::Versions)?
             .with_client_cert_verifier(verifier)
             .with_cert_resolver(Arc::new(Chooser(ingredients.identities)));
         let sessions = match former {

@@ -10,6 +10,20 @@ use rustls_pki_types::pem::PemObject;
 
 use crate::x509::Certificate;
 
+/// A private key and certificate chain that cannot be used together.
+#[derive(Debug, Clone, PartialEq, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum TlsIdentityError {
+    #[error("the opened key is no private key")]
+    InvalidKey,
+    #[error("the opened key cannot be used: {0}")]
+    UnsupportedKey(#[source] rustls::Error),
+    #[error("its certificate cannot be read")]
+    InvalidCertificate,
+    #[error("the opened key is not the certificate's")]
+    KeyMismatch,
+}
+
 /// A certificate that can be shown.
 #[derive(Debug)]
 pub struct Identity {
@@ -23,15 +37,15 @@ impl Identity {
     ///
     /// # Errors
     /// A clause that says why it cannot be shown.
-    pub fn open(chain: &[Certificate], private: &[u8]) -> Result<Self, String> {
-        let key = PrivateKeyDer::from_pem_slice(private).map_err(|_| "the opened key is no private key".to_owned())?;
-        let signing = any_supported_type(&key).map_err(|error| format!("the opened key cannot be used: {error}"))?;
+    pub fn open(chain: &[Certificate], private: &[u8]) -> Result<Self, TlsIdentityError> {
+        let key = PrivateKeyDer::from_pem_slice(private).map_err(|_| TlsIdentityError::InvalidKey)?;
+        let signing = any_supported_type(&key).map_err(TlsIdentityError::UnsupportedKey)?;
         let facts = chain.first().and_then(Certificate::facts);
-        let facts = facts.ok_or("its certificate cannot be read")?;
+        let facts = facts.ok_or(TlsIdentityError::InvalidCertificate)?;
         // rustls would first read the certificate as a client does, and knows no version 1 and not every critical
         // extension: what was taken as this key's own must be shown, whatever else a client makes of it.
         if signing.public_key().is_some_and(|public| public[..] != facts.spki[..]) {
-            return Err("the opened key is not the certificate's".to_owned());
+            return Err(TlsIdentityError::KeyMismatch);
         }
         let ders = chain.iter().map(|one| one.der().to_vec().into()).collect();
         let key = CertifiedKey::new(ders, signing);

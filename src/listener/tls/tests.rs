@@ -217,7 +217,7 @@ fn a_certificate_that_was_taken_is_shown_with_its_own_key_also_one_of_version_1(
     let open = |key: &str| Identity::open(&chain, key.as_bytes()).map(drop);
     assert_eq!(open(own), Ok(()));
     let other = KeyPair::generate().unwrap().serialize_pem();
-    assert_eq!(open(&other), Err("the opened key is not the certificate's".to_owned()));
+    assert_eq!(open(&other), Err(super::TlsIdentityError::KeyMismatch));
 }
 
 #[test]

@@ -6,9 +6,10 @@
 //! and each client has to show its certificate again.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, Nonce, RandomizedNonceKey};
+use parking_lot::Mutex;
 use rustls::server::{ProducesTickets, StoresServerSessions};
 use tokio::time::Instant;
 use zeroize::Zeroizing;
@@ -121,8 +122,8 @@ struct Stored {
 }
 
 impl Sessions {
-    fn lock(&self) -> std::sync::MutexGuard<'_, Stored> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, Stored> {
+        self.0.lock()
     }
 }
 

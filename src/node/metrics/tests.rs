@@ -1,23 +1,28 @@
-//! One scrape of everything, line by line.
+//! Checks the text of a scrape, line by line.
+
+use std::time::Duration;
 
 use super::*;
+use crate::catalog::View;
+use crate::clock::{Clock, UnixMillis};
+use crate::events::Journal;
+use crate::events::metrics::Metrics;
+use crate::node::clocks::Clocks;
 
 #[test]
-fn a_scrape_has_a_help_line_and_a_unit_for_each_family() {
-    let mut counts = Counts {
-        bytes_out: 6,
-        ..Counts::default()
+fn a_scrape_reports_state_and_counters() {
+    let (metrics, folder) = (Metrics::default(), tempfile::tempdir().unwrap());
+    let journal = Journal::open_with_metrics(folder.path(), "n", Clock::system(), &metrics).unwrap();
+    journal.tally().sent(6);
+    journal
+        .tally()
+        .fsynced(&Name::parse("disk").unwrap(), Duration::from_millis(250));
+    let names = ["disk", "nfs"].map(|name| Name::parse(name).unwrap());
+    let machine = Clock::fixed(UnixMillis(1_800_000_000_000));
+    let clocks = Clocks {
+        machine,
+        of_cluster: Clock::fixed(UnixMillis(1_800_000_090_500)),
     };
-    counts.logins.insert(("password", "refused"), 3);
-    let mut transfers = tally::Histogram {
-        count: 2,
-        sum: 0.7,
-        ..tally::Histogram::default()
-    };
-    transfers.counts[6] = 2;
-    counts.seconds.insert("file-uploaded", transfers);
-    counts.seconds.insert("renamed", transfers);
-    counts.fsyncs.insert(Name::parse("disk").unwrap(), transfers);
     let status = ClusterStatus {
         cluster: "c".to_owned(),
         node: argosy_cluster::NodeId(1),
@@ -36,46 +41,42 @@ fn a_scrape_has_a_help_line_and_a_unit_for_each_family() {
         log_fsync_seconds: 0.25,
         standing: Default::default(),
     };
-    let text = render(&Scrape {
-        cluster: &status,
-        enforced: 8,
-        enforcement_failures: 0,
-        counts: &counts,
-        sessions: &[("sftp", 2)],
-        bans: &[("network", 3), ("account", 0)],
-        certificates: &[
-            ("certificate", Name::parse("main").unwrap(), 1_900_000_000),
-            ("host_key", Name::parse("main").unwrap(), 1_800_000_000),
-        ],
-        crls: &[("authority", Name::parse("main").unwrap(), 1_700_000_000)],
-        storages: &[
-            (Name::parse("disk").unwrap(), true),
-            (Name::parse("nfs").unwrap(), false),
-        ],
-        connections: &listener::Counts::default(),
-        clock_ahead_millis: -90_500,
+    let enforced = Enforced {
+        revision: 8,
+        ..Enforced::default()
+    };
+    metrics.on_scrape("node", move |samples| {
+        build(samples);
+        cluster(samples, &status);
+        enforcement(samples, &enforced);
+        sessions(samples, ["ftp", "ftp"].into_iter());
+        storages(samples, names.iter(), |name| name.as_str() == "disk");
+        clocks.report_metrics(samples);
+        crate::node::bans::report_metrics(samples, &View::default(), UnixMillis(0));
     });
+    let text = metrics.render();
     for line in [
+        concat!("argosy_build_info{version=\"", env!("CARGO_PKG_VERSION"), "\"} 1"),
         "argosy_raft_term 4",
-        "argosy_clock_ahead_seconds -90.5",
-        "argosy_raft_leader 1",
+        "argosy_clock_offset_seconds -90.5",
+        "argosy_raft_is_leader 1",
         "argosy_raft_committed_index 10",
         "argosy_raft_applied_index 8",
         "argosy_raft_apply_lag_entries 2",
         "argosy_raft_log_fsync_seconds_total 0.25",
         "argosy_raft_replicated_index{member=\"2\"} 9",
-        "argosy_logins_total{method=\"password\",result=\"refused\"} 3",
-        "argosy_sessions{protocol=\"sftp\"} 2",
-        "argosy_bans{target=\"network\"} 3",
-        "argosy_certificate_not_after_seconds{certificate=\"main\"} 1900000000",
-        "argosy_certificate_not_after_seconds{host_key=\"main\"} 1800000000",
-        "argosy_revocation_list_next_update_seconds{authority=\"main\"} 1700000000",
+        "argosy_state_diverged 0",
+        "argosy_data_dir_low_space 0",
+        "argosy_leader_last_contact_seconds 0",
+        "argosy_enforced_revision 8",
+        "argosy_sessions{protocol=\"ftp\"} 2",
+        "argosy_sessions{protocol=\"sftp\"} 0",
         "argosy_bans{target=\"account\"} 0",
+        "argosy_transferred_bytes_total{direction=\"in\"} 0",
         "argosy_transferred_bytes_total{direction=\"out\"} 6",
-        "argosy_transfer_seconds_bucket{operation=\"file-uploaded\",le=\"0.5\"} 2",
-        "argosy_transfer_seconds_count{operation=\"file-uploaded\"} 2",
-        "argosy_operation_seconds_count{operation=\"renamed\"} 2",
-        "argosy_storage_fsync_seconds_sum{storage=\"disk\"} 0.7",
+        "argosy_storage_fsync_duration_seconds_bucket{storage=\"disk\",le=\"0.1\"} 0",
+        "argosy_storage_fsync_duration_seconds_bucket{storage=\"disk\",le=\"0.5\"} 1",
+        "argosy_storage_fsync_duration_seconds_sum{storage=\"disk\"} 0.25",
         "argosy_storage_unhealthy{storage=\"disk\"} 1",
         "argosy_storage_unhealthy{storage=\"nfs\"} 0",
     ] {

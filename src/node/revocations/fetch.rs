@@ -5,112 +5,145 @@
 //! list (RFC 5280, section 8). As over plain HTTP, who stands in the way can forge none; one that is withheld is noticed
 //! when the present one gets stale.
 
-use std::net::IpAddr;
+use std::error::Error;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use bytes::Bytes;
-use http::{Request, Response, StatusCode, Uri, header};
-use http_body_util::{BodyExt, Empty, Limited};
-use hyper::body::Incoming;
-use hyper_util::rt::TokioIo;
+use bytes::{Bytes, BytesMut};
+use reqwest::dns::{Addrs, Name, Resolve, Resolving};
+use reqwest::{Client, Response, StatusCode, Url, header, redirect};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
 
-use super::reach;
-use crate::node::limits;
+use super::reach::{self, ResolveError};
+use crate::node::limits::{REVOCATION_ANSWER_BYTES_MAX, REVOCATION_REDIRECTS_MAX};
 
-/// The body of what an `http://` or `https://` URL answers; redirections are followed to such URLs only, and only to where
-/// [`reach`] lets them lead.
-pub async fn fetch(url: &str) -> Result<Bytes, String> {
-    let (mut url, mut meant) = (url.to_owned(), None);
-    for _ in 0..=limits::REVOCATION_REDIRECTS_MAX {
-        match get(&url, &mut meant).await? {
-            Answer::Body(body) => return Ok(body),
-            Answer::Moved(there) => url = there,
+/// A failure to download a revocation list. `server` is the host and port of the request that failed.
+#[derive(Debug, thiserror::Error)]
+pub enum FetchError {
+    #[error("`{0}` is not an http:// or https:// URL")]
+    InvalidUrl(String),
+    #[error("{server} redirects, but not to a valid URL")]
+    InvalidRedirect { server: String },
+    #[error("more than {REVOCATION_REDIRECTS_MAX} redirections follow one another")]
+    TooManyRedirects,
+    #[error("{server} cannot be reached: {source}")]
+    Resolve { server: String, source: ResolveError },
+    #[error("{server} cannot be reached: {}", root_cause(.source))]
+    Connect { server: String, source: reqwest::Error },
+    #[error("no TLS handshake succeeds with {server}: {}", root_cause(.source))]
+    ConnectTls { server: String, source: reqwest::Error },
+    #[error("{server} does not answer as HTTP: {}", root_cause(.source))]
+    Http { server: String, source: reqwest::Error },
+    #[error("{server} answers {status}")]
+    Status { server: String, status: StatusCode },
+    #[error("the response from {server} is incomplete: {}", root_cause(.source))]
+    Body { server: String, source: reqwest::Error },
+    #[error("the response from {server} is over the limit of {REVOCATION_ANSWER_BYTES_MAX} bytes")]
+    TooLarge { server: String },
+    #[error("cannot configure TLS: {0}")]
+    TlsConfig(#[from] rustls::Error),
+    #[error("cannot create the HTTP client: {}", root_cause(.0))]
+    Client(#[source] reqwest::Error),
+}
+
+/// Returns the innermost error, because reqwest's own message omits the cause.
+fn root_cause(error: &reqwest::Error) -> &dyn Error {
+    let mut cause: &dyn Error = error;
+    while let Some(source) = cause.source() {
+        cause = source;
+    }
+    cause
+}
+
+/// Downloads an `http://` or `https://` URL. The caller limits the total time.
+///
+/// Redirects are followed here instead of by reqwest, so that [`reach`] checks every hop. That includes IP literals,
+/// which reqwest does not pass to a resolver.
+pub async fn fetch(url: &str) -> Result<Bytes, FetchError> {
+    let mut url = Url::parse(url).map_err(|_| FetchError::InvalidUrl(url.to_owned()))?;
+    let mut origin = None;
+    for _ in 0..=REVOCATION_REDIRECTS_MAX {
+        let (server, response) = get(&url, origin).await?;
+        match response.status() {
+            StatusCode::OK => return read_body(server, response).await,
+            status if !status.is_redirection() => return Err(FetchError::Status { server, status }),
+            _ => {}
+        }
+        let location = response.headers().get(header::LOCATION);
+        let location = location
+            .and_then(|value| value.to_str().ok())
+            .filter(|text| !text.is_empty());
+        // Without the peer's address the next hop cannot be checked, so the redirect is rejected.
+        let (Some(next), Some(peer)) = (location.and_then(|text| url.join(text).ok()), response.remote_addr()) else {
+            return Err(FetchError::InvalidRedirect { server });
+        };
+        origin.get_or_insert(peer.ip().to_canonical());
+        url = next;
+    }
+    Err(FetchError::TooManyRedirects)
+}
+
+/// Sends one request to an allowed address of the URL's host. Returns the server's name and its response.
+async fn get(url: &Url, origin: Option<IpAddr>) -> Result<(String, Response), FetchError> {
+    let ("http" | "https", Some(host), Some(port)) = (url.scheme(), url.host_str(), url.port_or_known_default()) else {
+        return Err(FetchError::InvalidUrl(url.to_string()));
+    };
+    let server = format!("{host}:{port}");
+    let addresses = match reach::resolve(host.trim_matches(['[', ']']), port, origin).await {
+        Ok(addresses) => addresses,
+        Err(source) => return Err(FetchError::Resolve { server, source }),
+    };
+    match client(addresses)?.get(url.clone()).send().await {
+        Ok(response) => Ok((server, response)),
+        Err(source) if !source.is_connect() => Err(FetchError::Http { server, source }),
+        Err(source) if url.scheme() == "https" => Err(FetchError::ConnectTls { server, source }),
+        Err(source) => Err(FetchError::Connect { server, source }),
+    }
+}
+
+async fn read_body(server: String, mut response: Response) -> Result<Bytes, FetchError> {
+    let mut body = BytesMut::new();
+    loop {
+        match response.chunk().await {
+            Ok(None) => return Ok(body.freeze()),
+            Ok(Some(chunk)) if body.len() + chunk.len() <= REVOCATION_ANSWER_BYTES_MAX => {
+                body.extend_from_slice(&chunk)
+            }
+            Ok(Some(_)) => return Err(FetchError::TooLarge { server }),
+            Err(source) => return Err(FetchError::Body { server, source }),
         }
     }
-    Err(format!(
-        "more than {} redirections follow one another",
-        limits::REVOCATION_REDIRECTS_MAX
-    ))
 }
 
-enum Answer {
-    Body(Bytes),
-    Moved(String),
-}
-
-async fn get(url: &str, meant: &mut Option<IpAddr>) -> Result<Answer, String> {
-    let uri: Uri = url.parse().map_err(|_| format!("`{url}` is not a URL"))?;
-    let (Some(scheme @ ("http" | "https")), Some(authority)) = (uri.scheme_str(), uri.authority()) else {
-        return Err(format!("`{url}` is not an http:// or https:// URL"));
-    };
-    let request = Request::get(uri.path_and_query().map_or("/", |path| path.as_str()))
-        .header(header::HOST, authority.as_str())
-        .header(header::USER_AGENT, concat!("argosy/", env!("CARGO_PKG_VERSION")))
-        .body(Empty::<Bytes>::new())
-        .map_err(|error| format!("`{url}` cannot be asked for: {error}"))?;
-    let host = authority.host().trim_start_matches('[').trim_end_matches(']');
-    let usual_port = if scheme == "https" { 443 } else { 80 };
-    let stream = reach::connect(host, authority.port_u16().unwrap_or(usual_port), meant)
-        .await
-        .map_err(|reason| format!("{authority} cannot be reached: {reason}"))?;
-    let answer = if scheme == "https" {
-        let stream = secured(host, stream).await;
-        let stream = stream.map_err(|reason| format!("no TLS handshake succeeds with {authority}: {reason}"))?;
-        exchange(stream, request).await
-    } else {
-        exchange(stream, request).await
-    };
-    let answer = answer.map_err(|error| format!("{authority} does not answer as HTTP: {error}"))?;
-    let status = answer.status();
-    if status.is_redirection() {
-        let there = answer.headers().get(header::LOCATION);
-        let there = there.and_then(|there| there.to_str().ok()).unwrap_or_default();
-        return match there.strip_prefix('/').filter(|rest| !rest.starts_with('/')) {
-            Some(path) => Ok(Answer::Moved(format!("{scheme}://{authority}/{path}"))),
-            None => Ok(Answer::Moved(there.to_owned())),
-        };
-    }
-    if status != StatusCode::OK {
-        return Err(format!("{authority} answers {status}"));
-    }
-    let body = Limited::new(answer.into_body(), limits::REVOCATION_ANSWER_BYTES_MAX);
-    let whole = body.collect().await.map_err(|error| {
-        let max = limits::REVOCATION_ANSWER_BYTES_MAX;
-        format!("the answer of {authority} broke off, or is over the limit of {max} bytes: {error}")
-    })?;
-    Ok(Answer::Body(whole.to_bytes()))
-}
-
-async fn exchange<S>(stream: S, request: Request<Empty<Bytes>>) -> Result<Response<Incoming>, hyper::Error>
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    // It ends by itself when the answer has been read or is dropped.
-    tokio::spawn(connection);
-    sender.send_request(request).await
-}
-
-/// Shakes hands with whoever answers for `host`, a name or an IP address.
-async fn secured(host: &str, stream: TcpStream) -> Result<TlsStream<TcpStream>, String> {
-    let name = ServerName::try_from(host.to_owned()).map_err(|error| error.to_string())?;
+/// Builds a client that resolves every name to `addresses` and ignores proxy variables.
+fn client(addresses: Vec<SocketAddr>) -> Result<Client, FetchError> {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let verifier = AnyServer(provider.signature_verification_algorithms.supported_schemes());
-    let config = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .map_err(|error| error.to_string())?
+    let tls = ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier))
         .with_no_client_auth();
-    let connecting = TlsConnector::from(Arc::new(config)).connect(name, stream);
-    connecting.await.map_err(|error| error.to_string())
+    Client::builder()
+        .tls_backend_preconfigured(tls)
+        .dns_resolver(PinnedResolver(addresses))
+        .no_proxy()
+        .redirect(redirect::Policy::none())
+        .user_agent(concat!("argosy/", env!("CARGO_PKG_VERSION")))
+        .build()
+        .map_err(FetchError::Client)
+}
+
+/// Returns addresses that were already checked. A second DNS lookup could return others (DNS rebinding).
+struct PinnedResolver(Vec<SocketAddr>);
+
+impl Resolve for PinnedResolver {
+    fn resolve(&self, _name: Name) -> Resolving {
+        let addresses: Addrs = Box::new(self.0.clone().into_iter());
+        Box::pin(async move { Ok(addresses) })
+    }
 }
 
 /// Takes whatever certificate a server shows, unread: a signature by its key would prove nothing more, and could not be
@@ -157,7 +190,7 @@ impl ServerCertVerifier for AnyServer {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use rustls::SupportedProtocolVersion;
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
     use tokio::net::TcpListener;
     use tokio_rustls::TlsAcceptor;
 
@@ -212,7 +245,7 @@ mod tests {
     async fn check(url: &str, expected: Result<&str, &str>) {
         match (fetch(url).await, expected) {
             (Ok(found), Ok(body)) => assert_eq!(found, body.as_bytes(), "{url}"),
-            (Err(reason), Err(part)) => assert!(reason.contains(part), "{url}: {reason}"),
+            (Err(reason), Err(part)) => assert!(reason.to_string().contains(part), "{url}: {reason}"),
             (found, _) => panic!("{url}: {found:?}"),
         }
     }
@@ -231,13 +264,24 @@ mod tests {
                 ("/secure", moved(&format!("{https}/moved"))),
                 ("/back", moved(&format!("{https}/plain"))),
                 ("/round", moved("/round")),
+                ("/relative", moved("ca.crl?x=1")),
+                ("/pki/old/parent", moved("../../ca.crl?x=1")),
+                ("/ca.crl", moved("?x=1")),
+                (
+                    "/name",
+                    moved(&format!("{}/moved", http.replace("127.0.0.1", "localhost"))),
+                ),
+                ("/schemeless", moved("//127.0.0.2:1/ca.crl")),
+                ("/decimal", moved("http://2130706434:1/ca.crl")),
+                ("/mapped", moved("http://[::ffff:127.0.0.2]:1/ca.crl")),
+                ("/later", moved("/machine")),
                 ("/ftp", moved("ftp://127.0.0.1/ca.crl")),
                 ("/file", moved("file:///etc/passwd")),
                 ("/nowhere", moved("")),
                 ("/machine", moved("http://127.0.0.2:1/ca.crl")),
                 ("/cloud", moved("http://169.254.169.254/latest/meta-data/")),
                 ("/gone", b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n".to_vec()),
-                ("/long", ok(&vec![0; limits::REVOCATION_ANSWER_BYTES_MAX + 1])),
+                ("/long", ok(&vec![0; REVOCATION_ANSWER_BYTES_MAX + 1])),
                 ("/ssh", b"SSH-2.0-OpenSSH\r\n".to_vec()),
             ];
             tokio::spawn(serve(plain, None, answers.clone()));
@@ -248,6 +292,14 @@ mod tests {
                 ("/plain", Ok("list")),
                 ("/secure", Ok("list")),
                 ("/back", Ok("list")),
+                ("/relative", Ok("list")),
+                ("/pki/old/parent", Ok("list")),
+                ("/ca.crl", Ok("list")),
+                ("/name", Ok("list")),
+                ("/schemeless", Err("leads to 127.0.0.2, which is no public address")),
+                ("/decimal", Err("leads to 127.0.0.2, which is no public address")),
+                ("/mapped", Err("which is no public address")),
+                ("/later", Err("leads to 127.0.0.2, which is no public address")),
                 ("/round", Err("redirections")),
                 ("/ftp", Err("not an http:// or https:// URL")),
                 ("/file", Err("not")),
@@ -265,5 +317,21 @@ mod tests {
         let (silent, url) = listen("https").await;
         tokio::spawn(async move { drop(silent.accept().await) });
         check(&url, Err("no TLS handshake")).await;
+    }
+
+    #[tokio::test]
+    async fn the_client_connects_only_to_the_checked_addresses() {
+        let (listener, _) = listen("http").await;
+        let address = listener.local_addr().unwrap();
+        tokio::spawn(serve(
+            listener,
+            None,
+            vec![("/", b"HTTP/1.1 204 No Content\r\n\r\n".to_vec())],
+        ));
+        // This name does not resolve, so the request succeeds only without a second lookup.
+        let request = client(vec![address])
+            .unwrap()
+            .get(format!("http://crl.invalid:{}/", address.port()));
+        assert_eq!(request.send().await.unwrap().remote_addr(), Some(address));
     }
 }

@@ -5,7 +5,21 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::lookup_host;
+
+/// The reason why a host has no address that a fetch may connect to.
+#[derive(Debug, thiserror::Error)]
+pub enum ResolveError {
+    /// The DNS lookup failed.
+    #[error(transparent)]
+    Lookup(#[from] std::io::Error),
+    /// A redirect points to an internal address.
+    #[error("a redirection leads to {0}, which is no public address; if it is right, make it the authority's URL")]
+    InternalRedirect(IpAddr),
+    /// The configured host name resolves to a link-local address, such as a cloud metadata service.
+    #[error("its name leads to {0}, where no authority is; if it is right, name the address itself")]
+    LinkLocalName(IpAddr),
+}
 
 /// Not of the public internet (IANA's registry of special addresses), with the bits that count. The last one is public by
 /// its number, and yet where Azure answers its own machines.
@@ -39,30 +53,19 @@ const PUBLIC_V6: (Ipv6Addr, u32) = (Ipv6Addr::new(0x2000, 0, 0, 0, 0, 0, 0, 0), 
 /// How a machine without IPv4 reaches the IPv4 address in the last 32 bits (RFC 6052).
 const TRANSLATED: (Ipv6Addr, u32) = (Ipv6Addr::new(0x64, 0xff9b, 0, 0, 0, 0, 0, 0), 96);
 
-/// Connects to `host`, a name or an address. `meant` is where the administrator's URL led: it is set by the first
-/// connection, and from then on `host` is what a server named.
-pub async fn connect(host: &str, port: u16, meant: &mut Option<IpAddr>) -> Result<TcpStream, String> {
-    let found = lookup_host((host, port)).await.map_err(|error| error.to_string())?;
+/// Returns the addresses of `host`, a name or an IP address, that a fetch may connect to.
+///
+/// `origin` is the address that answered the configured URL. It is `None` for the first request.
+pub async fn resolve(host: &str, port: u16, origin: Option<IpAddr>) -> Result<Vec<SocketAddr>, ResolveError> {
     let is_name = host.parse::<IpAddr>().is_err();
-    let (allowed, refused): (Vec<SocketAddr>, Vec<SocketAddr>) =
-        found.partition(|to| may_connect(to.ip(), is_name, *meant));
-    if let (true, Some(refused)) = (allowed.is_empty(), refused.first()) {
-        let address = refused.ip();
-        return Err(match meant {
-            Some(_) => format!(
-                "a redirection leads to {address}, which is no public address; if it is right, make it the authority's URL"
-            ),
-            None => {
-                format!("its name leads to {address}, where no authority is; if it is right, name the address itself")
-            }
-        });
+    let found = lookup_host((host, port)).await?;
+    let (allowed, denied): (Vec<SocketAddr>, Vec<SocketAddr>) =
+        found.partition(|to| may_connect(to.ip(), is_name, origin));
+    match denied.first().filter(|_| allowed.is_empty()) {
+        Some(denied) if origin.is_some() => Err(ResolveError::InternalRedirect(denied.ip())),
+        Some(denied) => Err(ResolveError::LinkLocalName(denied.ip())),
+        None => Ok(allowed),
     }
-    let stream = TcpStream::connect(&allowed[..])
-        .await
-        .map_err(|error| error.to_string())?;
-    let peer = stream.peer_addr().map_err(|error| error.to_string())?;
-    meant.get_or_insert(peer.ip().to_canonical());
-    Ok(stream)
 }
 
 fn may_connect(to: IpAddr, is_name: bool, meant: Option<IpAddr>) -> bool {

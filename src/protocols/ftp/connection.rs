@@ -29,11 +29,29 @@ use crate::listener::{Accepted, Drain, Permit, contains};
 use crate::session::{CloseReason, Principal, Registered};
 use crate::x509::ClientCertificate;
 
-use control::Control;
+use control::{Control, ControlError};
 use job::{Job, Outcome};
 
-/// Why a connection ends, for the journal.
-type Reason = String;
+/// The reason why a control connection ends, for the journal.
+#[derive(Debug, thiserror::Error)]
+enum ConnectionEndError {
+    #[error(transparent)]
+    Control(#[from] ControlError),
+    #[error("{0}")]
+    Goodbye(String),
+    #[error("{0}")]
+    SessionClosed(CloseReason),
+    #[error("no TLS: {0}")]
+    Tls(#[source] ControlError),
+    #[error("the client ended the connection")]
+    Disconnected,
+    #[error("the client ended the session")]
+    Quit,
+    #[error("the client ended the connection in a transfer")]
+    DisconnectedInTransfer,
+    #[error("the client was gone at the end of an upload, which was not published")]
+    DisconnectedBeforePublish,
+}
 
 /// A control connection.
 struct Connection {
@@ -107,9 +125,9 @@ pub(super) async fn serve(service: Arc<FtpService>, settings: Arc<Object<Service
     // What runs ends before its session does.
     connection.job = None;
     match connection.registered.take() {
-        Some(registered) => service.node.ended(&registered, reason),
+        Some(registered) => service.node.ended(&registered, reason.to_string()),
         None if connection.control.is_told => {}
-        None => refused(reason),
+        None => refused(reason.to_string()),
     }
     // The place is the next one's while this one reads why it got no TLS.
     connection.permit = None;
@@ -167,34 +185,34 @@ impl Connection {
     }
 
     /// The first reply, inside TLS where the service begins with it.
-    async fn greet(&mut self) -> Result<(), Reason> {
+    async fn greet(&mut self) -> Result<(), ConnectionEndError> {
         if self.settings.spec.kind == ServiceKind::FtpsImplicit {
-            self.secure().await.map_err(|reason| format!("no TLS: {reason}"))?;
+            self.secure().await.map_err(ConnectionEndError::Tls)?;
         }
         let banner = self.settings.spec.banner.trim_end();
         let text = if banner.is_empty() { "Argosy" } else { banner };
         self.say(&Reply::new(220, text.replace("\r\n", "\n"))).await
     }
 
-    async fn say(&mut self, reply: &Reply) -> Result<(), Reason> {
-        self.control.say(reply).await
+    async fn say(&mut self, reply: &Reply) -> Result<(), ConnectionEndError> {
+        Ok(self.control.say(reply).await?)
     }
 
     /// Says why it ends; whether the client hears it changes nothing.
-    async fn goodbye(&mut self, reason: &str) -> Reason {
+    async fn goodbye(&mut self, reason: &str) -> ConnectionEndError {
         let _ = self.say(&Reply::new(421, sentence(reason))).await;
         self.control.close().await;
-        reason.to_owned()
+        ConnectionEndError::Goodbye(reason.to_owned())
     }
 
     /// Until the end; gives its reason.
-    async fn run(&mut self) -> Reason {
+    async fn run(&mut self) -> ConnectionEndError {
         loop {
             if let Err(reason) = self.answer_all().await {
                 return reason;
             }
             if self.gone && self.job.is_none() {
-                return "the client ended the connection".to_owned();
+                return ConnectionEndError::Disconnected;
             }
             let next = self.next().await;
             if let Err(reason) = self.meet(next).await {
@@ -257,7 +275,7 @@ impl Connection {
         }
     }
 
-    async fn meet(&mut self, next: Next) -> Result<(), Reason> {
+    async fn meet(&mut self, next: Next) -> Result<(), ConnectionEndError> {
         match next {
             Next::Done(outcome) => self.done(outcome).await,
             Next::Say(reply) => self.say(&reply).await,
@@ -272,7 +290,7 @@ impl Connection {
     }
 
     /// Ends at once if nothing runs and the service ends.
-    async fn end_drained(&mut self) -> Result<(), Reason> {
+    async fn end_drained(&mut self) -> Result<(), ConnectionEndError> {
         if self.drained_at.is_none() || self.job.is_some() {
             return Ok(());
         }
@@ -280,14 +298,14 @@ impl Connection {
     }
 
     /// What the client is told of a closed session: no detail of what an administrator changed.
-    async fn closed(&mut self, reason: &CloseReason) -> Reason {
+    async fn closed(&mut self, reason: &CloseReason) -> ConnectionEndError {
         self.stop_job("the session was closed").await;
         let told = match reason {
             CloseReason::Revoked(_) => "your access was changed; the session was closed".to_owned(),
             other => other.to_string(),
         };
         self.goodbye(&told).await;
-        reason.to_string()
+        ConnectionEndError::SessionClosed(reason.clone())
     }
 
     /// Ends what runs; a transfer is answered.
@@ -302,7 +320,7 @@ impl Connection {
         self.active_at = Instant::now();
     }
 
-    async fn tick(&mut self) -> Result<(), Reason> {
+    async fn tick(&mut self) -> Result<(), ConnectionEndError> {
         let now = Instant::now();
         if self.drained_at.is_some_and(|until| until <= now) {
             self.stop_job("the service is closing").await;

@@ -7,6 +7,7 @@ use zeroize::Zeroizing;
 
 use super::FtpService;
 use crate::auth::Joined;
+use crate::auth::Refused;
 use crate::session::Principal;
 use crate::x509::ClientCertificate;
 
@@ -16,12 +17,10 @@ pub(super) fn by_certificate(
     user: &str,
     certificate: &Arc<ClientCertificate>,
     peer: SocketAddr,
-) -> Result<Joined, String> {
+) -> Result<Joined, Refused> {
     let authenticator = &service.node.authenticator;
     let proven = authenticator.client_certificate(user, certificate, &service.name, peer.ip());
-    proven
-        .and_then(|principal| authenticator.join(None, principal, &service.name, peer.ip()))
-        .map_err(|refused| refused.reason)
+    proven.and_then(|principal| authenticator.join(None, principal, &service.name, peer.ip()))
 }
 
 /// Judges a password, together with what was proven before.
@@ -31,15 +30,13 @@ pub(super) async fn prove(
     password: Zeroizing<String>,
     peer: SocketAddr,
     before: Option<Principal>,
-) -> Result<Principal, String> {
+) -> Result<Principal, Refused> {
     let authenticator = service.node.authenticator.clone();
     let proven = authenticator.password(&user, password, &service.name, peer.ip()).await;
     let joined = proven.and_then(|principal| authenticator.join(before.as_ref(), principal, &service.name, peer.ip()));
     match joined {
         Ok(Joined::Enough(principal)) => Ok(principal),
-        Ok(Joined::Partly(..)) => {
-            Err("the account needs a further proof, a client certificate for instance".to_owned())
-        }
-        Err(refused) => Err(refused.reason),
+        Ok(Joined::Partly(..)) => Err(Refused::Incomplete),
+        Err(refused) => Err(refused),
     }
 }

@@ -19,6 +19,8 @@ use std::sync::Arc;
 use super::Node;
 use crate::catalog::ServiceKind;
 use crate::ids::Name;
+use crate::listener::ServeError;
+use crate::listener::tls::TlsConfigError;
 use crate::listener::{Accepted, Flood, Serve, Serving, Terms, TlsSource};
 use crate::vfs::Buffers;
 
@@ -59,11 +61,11 @@ impl FtpService {
 }
 
 impl Serve for FtpService {
-    fn terms(&self) -> Result<Terms, String> {
-        let settings = self.node.settings(&self.name).ok_or("the service was removed")?;
+    fn terms(&self) -> Result<Terms, ServeError> {
+        let settings = self.node.settings(&self.name).ok_or(ServeError::Removed)?;
         if settings.spec.kind != ServiceKind::Ftp {
             match &self.tls {
-                None => return Err("the service has no certificate".to_owned()),
+                None => return Err(TlsConfigError::NoCertificate.into()),
                 Some(source) => source().map(drop)?,
             }
         }

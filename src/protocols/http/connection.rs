@@ -5,14 +5,15 @@
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use http::{Method, Request, StatusCode, Version, header};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -59,7 +60,7 @@ impl Connection {
 
     /// Somebody has signed in: the connection counts among those that have not no more.
     pub(super) fn signed_in(&self) {
-        let permit = self.permit.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let permit = self.permit.lock().take();
         drop(permit);
         self.gauge.signed_in();
     }
@@ -80,7 +81,7 @@ impl Connection {
     }
 
     fn has_signed_in(&self) -> bool {
-        self.permit.lock().unwrap_or_else(PoisonError::into_inner).is_none()
+        self.permit.lock().is_none()
     }
 
     /// While it is held the peer waits for us, and is not taken for stalled.
@@ -118,7 +119,9 @@ pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, ac
         Ok(certificate) => certificate,
         Err(refused) => {
             let journal = &service.node.journal;
-            return service.refusals.tell(journal, &service.name, peer, &refused.reason);
+            return service
+                .refusals
+                .tell(journal, &service.name, peer, &refused.to_string());
         }
     };
     let gauge = Arc::new(Gauge::default());

@@ -5,9 +5,10 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use aws_lc_rs::hmac;
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
@@ -86,7 +87,7 @@ pub struct Turn<'a> {
 
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
-        let mut judged = self.kept.judged.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut judged = self.kept.judged.lock();
         self.held = None;
         // One is the table's own.
         if judged.get(&self.mark).is_some_and(|turn| Arc::strong_count(turn) == 1) {
@@ -120,8 +121,8 @@ impl Kept {
         mark
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<Mark, Entry>> {
-        self.all.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, HashMap<Mark, Entry>> {
+        self.all.lock()
     }
 
     /// The session to go on with; `None`: there is none, or it was closed.
@@ -142,7 +143,7 @@ impl Kept {
     /// do for all.
     pub async fn turn(&self, mark: &Mark) -> Turn<'_> {
         let turn = {
-            let mut judged = self.judged.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut judged = self.judged.lock();
             judged.entry(*mark).or_default().clone()
         };
         Turn {
@@ -185,7 +186,7 @@ impl Kept {
     /// Forgets those in which nothing was asked for [`KEPT_IDLE`], and those that were closed. Requests that run keep
     /// theirs until they are done.
     pub fn sweep(&self, now: Instant) {
-        let mut judged = self.judged.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut judged = self.judged.lock();
         // What is left of those who went away while they waited.
         judged.retain(|_, turn| Arc::strong_count(turn) > 1);
         drop(judged);

@@ -101,8 +101,6 @@ pub const SEARCHED_FOLDERS_MAX: usize = 1_000;
 pub const SEARCH_MAX: Duration = Duration::from_secs(5);
 /// Sessions that an account's own page lists.
 pub const SESSIONS_SHOWN_MAX: usize = 100;
-/// How often sessions of web sessions that have ended are looked for.
-pub const ENDED_LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Bytes of the XML that asks for properties or a lock.
 pub const XML_BYTES_MAX: usize = 64 * 1024;
 /// Bytes of the XML that sets properties.

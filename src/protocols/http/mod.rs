@@ -19,12 +19,15 @@ pub mod status;
 mod target;
 mod web_session;
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::auth::password::RandomError;
 use crate::catalog::{Object, Service, ServiceKind};
 use crate::ids::Name;
+use crate::listener::ServeError;
 use crate::listener::{Accepted, Flood, Security, Serve, Serving, Terms, TlsSource};
 use crate::protocols::Node;
 
@@ -36,38 +39,36 @@ pub struct HttpService {
     name: Name,
     node: Node,
     tls: TlsSource,
-    kept: Arc<Kept>,
-    ahead: Arc<Ahead>,
+    kept: Kept,
+    ahead: Ahead,
     refusals: Flood,
     refused_logins: Flood,
 }
 
 impl HttpService {
-    /// The service `name` of the catalog; its settings are read from the view at each accept. Must be called on a
-    /// runtime.
+    /// The service `name` of the catalog; its settings are read from the view at each accept.
+    /// `sweeper` expires its sessions.
     ///
     /// # Errors
     /// The random generator failed.
-    pub fn new(name: Name, node: Node, tls: TlsSource) -> Result<Arc<Self>, String> {
-        let kept = Kept::new().ok_or("the random generator failed")?;
-        let kept = Arc::new(kept);
+    pub fn new(name: Name, node: Node, tls: TlsSource, sweeper: &Sweeper) -> Result<Arc<Self>, RandomError> {
+        let kept = Kept::new().ok_or(RandomError)?;
         // Who shows the same proof from the same address goes on with the same session, and may be another program.
         let node = Node {
             vfs: node.vfs.for_requests(),
             ..node
         };
-        let ahead = Arc::new(Ahead::default());
-        tokio::spawn(sweep(Arc::downgrade(&kept), ahead.clone()));
-        tokio::spawn(close_ended(Arc::downgrade(&kept), node.clone()));
-        Ok(Arc::new(Self {
+        let service = Arc::new(Self {
             name,
             node,
             tls,
             kept,
-            ahead,
+            ahead: Ahead::default(),
             refusals: Flood::default(),
             refused_logins: Flood::default(),
-        }))
+        });
+        sweeper.services.lock().push(Arc::downgrade(&service));
+        Ok(service)
     }
 
     /// The settings now; `None` once the service was removed.
@@ -76,35 +77,39 @@ impl HttpService {
     }
 }
 
-/// Ends sessions in which nothing is asked, and forgets what nobody came for, until the service is gone.
-async fn sweep(kept: std::sync::Weak<Kept>, ahead: Arc<Ahead>) {
-    loop {
-        tokio::time::sleep(limits::KEPT_LOOK_EVERY).await;
-        let Some(kept) = kept.upgrade() else { return };
-        kept.sweep(Instant::now());
-        ahead.sweep(Instant::now());
-    }
+/// Closes idle and signed-out sessions of all HTTP services of a node, and drops their expired cache entries.
+#[derive(Default)]
+pub struct Sweeper {
+    services: Mutex<Vec<Weak<HttpService>>>,
 }
 
-/// Closes sessions of web sessions that have ended, until the service is gone.
-async fn close_ended(kept: std::sync::Weak<Kept>, node: Node) {
-    loop {
-        tokio::time::sleep(limits::ENDED_LOOK_EVERY).await;
-        let Some(kept) = kept.upgrade() else { return };
-        kept.close_ended(node.clock.now(), |id| node.ended.has(id));
+impl Sweeper {
+    /// Sweeps every [`limits::KEPT_LOOK_EVERY`]. Never returns.
+    pub async fn run(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(limits::KEPT_LOOK_EVERY).await;
+            self.services.lock().retain(|service| service.strong_count() > 0);
+            let services = self.services.lock().clone();
+            for service in services.iter().filter_map(Weak::upgrade) {
+                let HttpService { node, kept, ahead, .. } = &*service;
+                kept.close_ended(node.clock.now(), |id| node.ended.has(id));
+                kept.sweep(Instant::now());
+                ahead.sweep(Instant::now());
+            }
+        }
     }
 }
 
 impl Serve for HttpService {
-    fn terms(&self) -> Result<Terms, String> {
-        let settings = self.settings().ok_or("the service was removed")?;
+    fn terms(&self) -> Result<Terms, ServeError> {
+        let settings = self.settings().ok_or(ServeError::Removed)?;
         Ok(self.node.terms(&settings.spec))
     }
 
-    fn security(&self) -> Result<Security, String> {
-        let settings = self.settings().ok_or("the service was removed")?;
+    fn security(&self) -> Result<Security, ServeError> {
+        let settings = self.settings().ok_or(ServeError::Removed)?;
         if settings.spec.kind == ServiceKind::Https {
-            return (self.tls)().map(Security::Tls);
+            return Ok(Security::Tls((self.tls)()?));
         }
         Ok(Security::Plain)
     }

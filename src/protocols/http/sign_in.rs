@@ -12,6 +12,7 @@ use zeroize::Zeroizing;
 use super::answer::{self, Answer};
 use super::connection::Connection;
 use super::kept::{Live, Mark};
+use crate::auth::Refused;
 use crate::auth::{Beside, Joined, NotChanged, Proven, own, rules};
 use crate::ids::Name;
 use crate::protocols::node::{Arrival, Claim, NotBegun};
@@ -132,7 +133,8 @@ pub async fn session(connection: &Connection, headers: &HeaderMap) -> Result<Arc
             let shared = shared(connection, &principal);
             begin(connection, principal, method, shared).await
         }
-        Ok(Proved::MustChange(reason)) | Err(reason) => Err(Failed::Because(reason)),
+        Ok(Proved::MustChange(reason)) => Err(Failed::Because(reason)),
+        Err(error) => Err(Failed::Because(error.to_string())),
     };
     match proven {
         Ok(live) => {
@@ -270,11 +272,11 @@ pub fn name_and_password(headers: &HeaderMap) -> Option<(String, Zeroizing<Strin
 }
 
 /// Judges a token; the certificate that the connection has shown must stay trusted beside it.
-fn by_token(connection: &Connection, user: Option<&str>, secret: &str) -> Result<Proved, String> {
+fn by_token(connection: &Connection, user: Option<&str>, secret: &str) -> Result<Proved, Refused> {
     let service = &connection.service;
     let authenticator = &service.node.authenticator;
     let proven = authenticator.token(secret, user, &service.name, connection.peer.ip());
-    let principal = proven.map_err(|refused| refused.reason)?;
+    let principal = proven?;
     Ok(Proved::Enough(
         match &connection.certificate {
             Some(certificate) => principal.within(certificate),
@@ -285,7 +287,7 @@ fn by_token(connection: &Connection, user: Option<&str>, secret: &str) -> Result
 }
 
 /// Judges the certificate that the connection has shown, and the password; an empty one beside a certificate is none.
-pub async fn prove(connection: &Connection, user: &str, password: &Zeroizing<String>) -> Result<Proved, String> {
+pub async fn prove(connection: &Connection, user: &str, password: &Zeroizing<String>) -> Result<Proved, Refused> {
     let service = &connection.service;
     let (authenticator, from) = (&service.node.authenticator, connection.peer.ip());
     let mut before = None;
@@ -295,7 +297,7 @@ pub async fn prove(connection: &Connection, user: &str, password: &Zeroizing<Str
         match joined {
             Ok(Joined::Enough(principal)) => return Ok(Proved::Enough(principal, "certificate")),
             Ok(Joined::Partly(principal, _)) => before = Some(principal),
-            Err(refused) if password.is_empty() => return Err(refused.reason),
+            Err(refused) if password.is_empty() => return Err(refused),
             // A certificate that lets nobody in by itself may stand beside a password.
             Err(_) => {}
         }
@@ -310,14 +312,12 @@ pub async fn prove(connection: &Connection, user: &str, password: &Zeroizing<Str
         .prove_password(user, password.clone(), &service.name, from)
         .await;
     judging.answer();
-    let proven = match proven.map_err(|refused| refused.reason)? {
+    let proven = match proven? {
         Proven::SignedIn(principal) => principal,
         Proven::MustChange { principal, reason } => {
             let beside = beside(connection, before.as_ref());
             let may = authenticator.may_change(&principal, &beside);
-            return may
-                .map(|()| Proved::MustChange(reason))
-                .map_err(|refused| refused.reason);
+            return may.map(|()| Proved::MustChange(reason));
         }
     };
     match authenticator.join(before.as_ref(), proven, &service.name, from) {
@@ -328,10 +328,8 @@ pub async fn prove(connection: &Connection, user: &str, password: &Zeroizing<Str
             },
             method,
         )),
-        Ok(Joined::Partly(..)) => {
-            Err("the account needs a further proof, a client certificate for instance".to_owned())
-        }
-        Err(refused) => Err(refused.reason),
+        Ok(Joined::Partly(..)) => Err(Refused::Incomplete),
+        Err(refused) => Err(refused),
     }
 }
 
@@ -413,7 +411,7 @@ pub async fn begin(
     };
     match service.node.begin(arrival).await {
         Ok(registered) => Ok(Live::new(registered, service.node.clone())),
-        Err(NotBegun::Refused(reason)) => Err(Failed::Because(reason)),
+        Err(NotBegun::Refused(reason)) => Err(Failed::Because(reason.to_string())),
         Err(NotBegun::TooMany(limit)) => Err(Failed::TooMany(limit.text())),
     }
 }

@@ -19,9 +19,11 @@ use super::limits::COOKIE_BYTES_MAX;
 use super::sign_in::{self, Failed, NoSession};
 use super::target::encode;
 use crate::auth::Joined;
+use crate::auth::Refused;
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 use crate::listener::tls::SharedSecret;
+use crate::protocols::held::NotLocked;
 use crate::session::{CloseReason, Credential, Principal, WebSessionId};
 
 const CONTEXT: &[u8] = b"web session 1";
@@ -163,18 +165,18 @@ impl WebSession {
     }
 
     /// Who it is, judged anew.
-    fn principal(&self, connection: &Connection) -> Result<Principal, String> {
+    fn principal(&self, connection: &Connection) -> Result<Principal, Refused> {
         let (service, from) = (&connection.service, connection.peer.ip());
         let authenticator = &service.node.authenticator;
         let shown = match (&self.certificate, &connection.certificate) {
             (None, shown) => shown.as_ref(),
             (Some((_, fingerprint)), Some(shown)) if shown.fingerprint == *fingerprint => Some(shown),
-            (Some(_), _) => return Err("the certificate that it began with is not shown".to_owned()),
+            (Some(_), _) => return Err(Refused::SessionCertificateMissing),
         };
         let mut proven = None;
         if let (Some((Part::Proof, _)), Some(shown)) = (&self.certificate, shown) {
             let one = authenticator.client_certificate(self.account.as_str(), shown, &service.name, from);
-            proven = Some(one.map_err(|refused| refused.reason)?);
+            proven = Some(one?);
         }
         if let Some(hash_digest) = self.password {
             let password = Principal {
@@ -183,10 +185,10 @@ impl WebSession {
             };
             proven = match authenticator.join(proven.as_ref(), password, &service.name, from) {
                 Ok(Joined::Enough(principal) | Joined::Partly(principal, _)) => Some(principal),
-                Err(refused) => return Err(refused.reason),
+                Err(refused) => return Err(refused),
             };
         }
-        let principal = proven.ok_or("it proves nothing")?;
+        let principal = proven.ok_or(Refused::NoCredential)?;
         Ok(match shown {
             Some(shown) => principal.within(shown),
             None => principal,
@@ -337,7 +339,7 @@ fn opened<'a>(connection: &Connection, headers: &'a HeaderMap) -> Result<(WebSes
 }
 
 /// Ends the web session of a cookie on all nodes. An error says why it is not known whether it has ended everywhere.
-pub async fn end(connection: &Connection, headers: &HeaderMap) -> Result<(), String> {
+pub async fn end(connection: &Connection, headers: &HeaderMap) -> Result<(), NotLocked> {
     let Ok((web, sealed)) = opened(connection, headers) else {
         return Ok(());
     };

@@ -136,9 +136,7 @@ fn line(command: &Command, hash: &[u8], name: &[u8]) -> Vec<u8> {
     if escaped != name {
         line.push(b'\\');
     }
-    for byte in hash {
-        line.extend_from_slice(format!("{byte:02x}").as_bytes());
-    }
+    line.extend_from_slice(hex::encode(hash).as_bytes());
     line.extend_from_slice(if command.binary { b" *" } else { b"  " });
     line.extend_from_slice(&escaped);
     line.push(b'\n');

@@ -141,8 +141,9 @@ impl<'a, C: Channel> Input<'a, C> {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use std::collections::VecDeque;
-    use std::sync::{Arc, Mutex};
+    use std::sync::Arc;
 
+    use parking_lot::Mutex;
     use proptest::prelude::*;
 
     use super::*;
@@ -161,7 +162,7 @@ mod tests {
         type Held = ();
 
         async fn receive(&self) -> Option<Bytes> {
-            self.0.lock().unwrap().pop_front()
+            self.0.lock().pop_front()
         }
 
         async fn send(&self, _bytes: Bytes) -> Result<(), Gone> {

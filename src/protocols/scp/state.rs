@@ -6,6 +6,17 @@ use super::limits::DEPTH_MAX;
 use super::wire::{Record, Times};
 use crate::path::{PathError, VirtualPath};
 
+/// An invalid destination for a received file or folder.
+#[derive(Debug, thiserror::Error)]
+enum ScpTargetError {
+    #[error("the target was named as a folder and is none")]
+    NotFolder,
+    #[error("the name is not one name")]
+    NotSingleComponent,
+    #[error(transparent)]
+    Path(#[from] PathError),
+}
+
 /// Bits that a mode of files and folders loses unless the client asks for its own: others may not write.
 const MASK: u32 = 0o022;
 /// What the owner of a folder may always do while files are put in.
@@ -129,7 +140,10 @@ impl Sink {
                         size,
                         times,
                     }),
-                    Err(reason) => Step::Refuse { name, reason },
+                    Err(error) => Step::Refuse {
+                        name,
+                        reason: error.to_string(),
+                    },
                 }
             }
             Record::Folder { mode, name } => self.folder(mode, name),
@@ -164,7 +178,10 @@ impl Sink {
                 times,
                 is_new: false,
             }),
-            Err(reason) => Step::Refuse { name, reason },
+            Err(error) => Step::Refuse {
+                name,
+                reason: error.to_string(),
+            },
         }
     }
 
@@ -174,19 +191,19 @@ impl Sink {
     }
 
     /// Where a name goes.
-    fn path_of(&self, name: &[u8], folder: bool) -> Result<VirtualPath, String> {
+    fn path_of(&self, name: &[u8], folder: bool) -> Result<VirtualPath, ScpTargetError> {
         let inside = match self.folders.last() {
             Some(open) => &open.path,
             None if self.target.is_folder => &self.target.path,
             None if self.target.named_as_folder && !folder => {
-                return Err("the target was named as a folder and is none".to_owned());
+                return Err(ScpTargetError::NotFolder);
             }
             None => return Ok(self.target.path.clone()),
         };
-        let joined = inside.join(name).map_err(|error: PathError| error.to_string())?;
+        let joined = inside.join(name)?;
         // A name is one name: `wire` has seen to it, and this would be the place where it mattered.
         if joined.parent().as_ref() != Some(inside) {
-            return Err("the name is not one name".to_owned());
+            return Err(ScpTargetError::NotSingleComponent);
         }
         Ok(joined)
     }

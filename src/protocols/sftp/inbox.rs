@@ -3,9 +3,10 @@
 //! How much may be inside is left to `flow`, which slows the peer.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::flow::{Flow, Held};
@@ -63,8 +64,8 @@ impl Inbox {
         })
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Inside> {
-        self.inside.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, Inside> {
+        self.inside.lock()
     }
 
     /// Takes what the channel received.

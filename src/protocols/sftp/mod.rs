@@ -32,6 +32,15 @@ use running::Running;
 use state::{Footprint, HandleId, Handles};
 use wire::{Extended, Named, Packet, Reply, Request, Status};
 
+/// A violation of SFTP version negotiation.
+#[derive(Debug, thiserror::Error)]
+enum SftpInitError {
+    #[error("the client speaks SFTP version {0}; this server speaks version 3")]
+    UnsupportedVersion(u32),
+    #[error("the client sent a request before INIT")]
+    RequestBeforeInit,
+}
+
 /// The peer, or its connection, is gone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Gone;
@@ -209,8 +218,8 @@ impl<O: Outlet> Worker<O> {
                         Ok(Some(waiting)) => waiting,
                         Ok(None) => continue,
                         // Not answered: replies to what comes after it would wait for its own for ever.
-                        Err(reason) => {
-                            self.channel.inbox.close(Some(reason));
+                        Err(error) => {
+                            self.channel.inbox.close(Some(error.to_string()));
                             continue;
                         }
                     },
@@ -232,7 +241,7 @@ impl<O: Outlet> Worker<O> {
     }
 
     /// Reads a packet; what is answered on the spot gives nothing to start. Fails where nothing more can be understood.
-    fn read(&mut self, queued: Queued) -> Result<Option<Waiting>, String> {
+    fn read(&mut self, queued: Queued) -> Result<Option<Waiting>, SftpInitError> {
         self.taken += 1;
         let token = self.taken;
         match wire::parse(queued.packet) {
@@ -241,10 +250,8 @@ impl<O: Outlet> Worker<O> {
                 self.answer(token, wire::version());
                 Ok(None)
             }
-            Packet::Init { version } => Err(format!(
-                "the client speaks SFTP version {version}; this server speaks version 3"
-            )),
-            _ if !self.initialised => Err("the client sent a request before INIT".to_owned()),
+            Packet::Init { version } => Err(SftpInitError::UnsupportedVersion(version)),
+            _ if !self.initialised => Err(SftpInitError::RequestBeforeInit),
             Packet::Malformed { id } => {
                 self.answer(
                     token,

@@ -68,19 +68,12 @@ impl Assembly {
 }
 
 /// A length that no packet has; nothing after it can be understood.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("a packet of {0} bytes; 1 to {PACKET_BYTES_MAX} are accepted")]
 pub struct BadLength(
     /// What the length field said.
     pub u32,
 );
-
-impl std::fmt::Display for BadLength {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "a packet of {} bytes; 1 to {PACKET_BYTES_MAX} are accepted", self.0)
-    }
-}
-
-impl std::error::Error for BadLength {}
 
 impl Framer {
     /// Takes long packets into `buffers`.

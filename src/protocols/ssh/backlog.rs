@@ -3,9 +3,9 @@
 //! Its window invites 2 MiB. What it cannot pass on at once it keeps in a buffer that it makes anew for every packet by which
 //! that grows: on a short line this costs it more than decrypting does. The window itself is left to russh.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use super::limits::{BACKLOG_BYTES_MIN, BACKLOG_BYTES_PER_SECOND, BACKLOG_WAIT};
@@ -70,7 +70,7 @@ impl Backlog {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inside> {
-        self.inside.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inside.lock()
     }
 }
 

@@ -4,9 +4,10 @@
 //! How much may be inside is left to `sftp::flow`, which slows the peer; packets of SFTP have an inbox of their own.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use super::limits::{PIECE_BYTES, PIECE_BYTES_SMALL};
@@ -81,7 +82,7 @@ impl Intake {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inside> {
-        self.inside.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inside.lock()
     }
 
     /// Takes what the channel received.

@@ -36,6 +36,7 @@ use crate::listener::{Accepted, Flood, Serve, Serving, Terms};
 
 use super::Node;
 use super::sftp::flow::{NodeFlow, WINDOW_FULL};
+use crate::listener::ServeError;
 
 /// Gives the host keys that are shown now, one of each algorithm at most; read at each accept.
 pub type HostKeySource = Arc<dyn Fn() -> Arc<Vec<Arc<HostIdentity>>> + Send + Sync>;
@@ -157,10 +158,10 @@ impl SshService {
 }
 
 impl Serve for SshService {
-    fn terms(&self) -> Result<Terms, String> {
-        let ready = self.ready().ok_or("the service was removed")?;
+    fn terms(&self) -> Result<Terms, ServeError> {
+        let ready = self.ready().ok_or(ServeError::Removed)?;
         if let Some(reason) = &ready.unfit {
-            return Err(reason.clone());
+            return Err(ServeError::Misconfigured(reason.clone()));
         }
         Ok(self.node.terms(ready.service()))
     }

@@ -85,7 +85,7 @@ impl Connection {
     /// The password held, must be changed, and may not be by who has proven nothing else. That is no half of a login:
     /// only the key is, and the password is asked for again after it.
     fn ask_key(&mut self, user: &str, refused: Refused, method: &'static str) -> Auth {
-        self.refuse_but(user, method, refused.reason, super::methods(Some(Missing::Key)))
+        self.refuse_but(user, method, refused.to_string(), super::methods(Some(Missing::Key)))
     }
 
     /// What a password comes with on this connection.
@@ -180,8 +180,8 @@ impl Connection {
             }
             Err(NotChanged::Refused(refused)) => self.conclude(user, Err(refused), KEYBOARD).await,
             Err(NotChanged::Unavailable(reason)) => {
-                let reason = format!("the password could not be changed: {reason}");
-                self.conclude(user, Err(Refused { reason }), KEYBOARD).await
+                self.conclude(user, Err(Refused::PasswordChangeFailed(reason)), KEYBOARD)
+                    .await
             }
         }
     }
@@ -201,7 +201,7 @@ impl Connection {
         match self.verify_key(user, offer.public_key, offer.algorithm) {
             Ok(_) => Auth::Accept,
             Err(_) if self.may_be_certified(offer.algorithm) => Auth::Accept,
-            Err(reason) => self.refuse(user, "publickey", reason),
+            Err(reason) => self.refuse(user, "publickey", reason.to_string()),
         }
     }
 
@@ -211,8 +211,7 @@ impl Connection {
             return self.reject();
         }
         let verified = self.verify_key(user, key.public_key, key.algorithm);
-        self.conclude(user, verified.map_err(|reason| Refused { reason }), "publickey")
-            .await
+        self.conclude(user, verified, "publickey").await
     }
 
     /// A certificate whose key's signature russh has verified; the signature's algorithm was judged when it was offered.
@@ -238,14 +237,12 @@ impl Connection {
         }
     }
 
-    fn verify_key(&self, user: &str, key: &PublicKey, algorithm: &Algorithm) -> Result<Principal, String> {
+    fn verify_key(&self, user: &str, key: &PublicKey, algorithm: &Algorithm) -> Result<Principal, Refused> {
         if !self.ready.offer.may_sign(algorithm) {
-            return Err(format!("signatures of the kind {algorithm} are not accepted"));
+            return Err(Refused::SignatureAlgorithm(algorithm.clone()));
         }
         let authenticator = &self.service.node.authenticator;
-        authenticator
-            .key(user, key, &self.service.name, self.peer.ip())
-            .map_err(|refused| refused.reason)
+        authenticator.key(user, key, &self.service.name, self.peer.ip())
     }
 
     /// A proof was judged: begins the session, asks for the rest, or refuses.
@@ -254,7 +251,7 @@ impl Connection {
         let (name, from) = (self.service.name.clone(), self.peer.ip());
         let joined = verified.and_then(|new| authenticator.join(self.login.proven(), new, &name, from));
         let begun = match joined {
-            Err(refused) => Err(refused.reason),
+            Err(refused) => Err(NotBegun::Refused(refused)),
             Ok(Joined::Partly(principal, missing)) => {
                 self.login.prove(principal, missing, method);
                 return Auth::Reject {
@@ -270,7 +267,7 @@ impl Connection {
                 Auth::Accept
             }
             Err(reason) => {
-                let refusal = self.refuse(user, method, reason);
+                let refusal = self.refuse(user, method, reason.to_string());
                 // Only a message after a success can say that the proof was good and a limit was not: the connection
                 // ends within the same step, and without a session nothing could be done on it anyway.
                 if self.too_many.is_some() {
@@ -282,7 +279,7 @@ impl Connection {
         }
     }
 
-    async fn begin(&mut self, principal: Principal, method: &'static str) -> Result<(), String> {
+    async fn begin(&mut self, principal: Principal, method: &'static str) -> Result<(), NotBegun> {
         let arrival = Arrival {
             principal,
             peer: self.peer,
@@ -293,14 +290,14 @@ impl Connection {
             shared: None,
         };
         let begun = self.service.node.begin(arrival).await;
-        let registered = begun.map_err(|not| match not {
-            NotBegun::Refused(reason) => reason,
-            NotBegun::TooMany(limit) => self.too_many.insert(limit.to_string()).clone(),
-        })?;
+        if let Err(NotBegun::TooMany(limit)) = &begun {
+            self.too_many = Some(limit.to_string());
+        }
+        let registered = begun?;
         let session = registered.session().clone();
         self.orders
             .try_send(Order::SignedIn(registered))
-            .map_err(|_| "the connection is ending".to_owned())?;
+            .map_err(|_| Refused::ConnectionClosing)?;
         self.session = Some(session);
         Ok(())
     }

@@ -5,10 +5,11 @@ mod scp;
 
 use std::path::Path;
 use std::process::{Output, Stdio};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use russh::keys::key::safe_rng;
 use russh::keys::ssh_key::certificate::Builder;
 use russh::keys::{Certificate, PrivateKey, PrivateKeyWithHashAlg};
@@ -97,7 +98,7 @@ impl World {
         let view = Arc::new(Mutex::new(Arc::new(view)));
         let views: ViewSource = {
             let view = view.clone();
-            Arc::new(move || view.lock().unwrap().clone())
+            Arc::new(move || view.lock().clone())
         };
         let full = Arc::new(AtomicBool::new(false));
         let is_full = {
@@ -138,7 +139,7 @@ impl World {
 
     /// Changes the view; its revision rises.
     fn change(&self, change: impl FnOnce(&mut View)) {
-        let mut current = self.view.lock().unwrap();
+        let mut current = self.view.lock();
         let mut view = View::clone(&current);
         view.revision += 1;
         change(&mut view);

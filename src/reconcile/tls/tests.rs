@@ -76,7 +76,7 @@ fn settings(certificates: &[&str]) -> TlsSettings {
 /// Connects a client with a service's configuration; gives the certificate that was shown, and whether it resumed.
 async fn visit(client: &Arc<ClientConfig>, asked: &str, source: &TlsSource) -> Result<(Vec<u8>, bool), String> {
     let (here, there) = tokio::io::duplex(64 * 1024);
-    let acceptor = tokio_rustls::TlsAcceptor::from(source()?);
+    let acceptor = tokio_rustls::TlsAcceptor::from(source().map_err(|error| error.to_string())?);
     let serving = tokio::spawn(async move {
         let mut stream = acceptor.accept(there).await?;
         stream.write_all(b"!").await?;
@@ -126,7 +126,7 @@ async fn the_next_handshake_shows_the_newest_certificate_and_what_did_not_change
     let client = client(&[der(&first), der(&second), der(&other)], None);
     let mut node = handshakes();
     let source = node.source(&name("ftps"));
-    assert!(source().unwrap_err().contains("no certificate"));
+    assert!(source().unwrap_err().to_string().contains("no certificate"));
     let tls = settings(&["a", "b"]);
     let before = view(tls.clone(), &[("a", 1, &first), ("b", 1, &other)]);
     assert_eq!(node.pass(&before).await, BTreeMap::new());

@@ -1,4 +1,5 @@
 use super::*;
+use crate::session::places::LeaderError;
 use crate::session::{NewSession, Registered, testing};
 
 /// Three nodes in one process.
@@ -15,13 +16,13 @@ impl Leader for Member {
         self.1 as u64
     }
 
-    fn give(&self, wish: Wish) -> BoxFuture<'static, Result<bool, String>> {
+    fn give(&self, wish: Wish) -> BoxFuture<'static, Result<bool, LeaderError>> {
         let (cluster, node) = (self.0.clone(), self.node());
         Box::pin(async move {
             // On the way there others may be asked for too.
             tokio::task::yield_now().await;
-            let leader = *cluster.leader.lock().unwrap();
-            let leader = &cluster.nodes[leader.ok_or("nobody leads")?];
+            let leader = *cluster.leader.lock();
+            let leader = &cluster.nodes[leader.ok_or(LeaderError::NoLeader)?];
             let given = leader.places().give(node, &wish, Instant::now());
             tokio::task::yield_now().await;
             Ok(given)
@@ -114,7 +115,7 @@ async fn who_leads_next_knows_what_is_held_and_without_a_leader_each_node_goes_b
         let held = cluster.begin(1, 1, 1, None).await;
         assert!(held.is_some());
         cluster.tell(1, false);
-        *cluster.leader.lock().unwrap() = next;
+        *cluster.leader.lock() = next;
         for at in [0, 2] {
             assert!(cluster.begin(at, 2, 1, None).await.is_none(), "{next:?}, node {at}");
         }
@@ -127,7 +128,7 @@ async fn who_leads_next_knows_what_is_held_and_without_a_leader_each_node_goes_b
 #[tokio::test]
 async fn a_node_that_hears_nobody_counts_for_itself() {
     let cluster = cluster();
-    *cluster.leader.lock().unwrap() = None;
+    *cluster.leader.lock() = None;
     for at in 0..3 {
         let held = cluster.begin(at, 1, 1, None).await;
         assert!(held.is_some(), "node {at}");
@@ -170,7 +171,7 @@ async fn a_session_that_is_judged_while_it_waits_for_its_place_has_none() {
 async fn who_leaves_a_node_and_comes_back_to_it_at_once_finds_its_place_free() {
     for leader in [Some(1), None] {
         let cluster = cluster();
-        *cluster.leader.lock().unwrap() = leader;
+        *cluster.leader.lock() = leader;
         for id in 0..10 {
             assert!(cluster.begin(1, id, 1, None).await.is_some(), "{leader:?}, login {id}");
         }

@@ -95,8 +95,7 @@ impl Core {
             Some(staged) => staged.read().place.path.clone(),
             None => self.place.path.clone(),
         };
-        self.asker
-            .record(verb, &path, None, bytes, error.map(ToString::to_string));
+        self.asker.record(verb, &path, None, bytes, error);
         // Else one byte written would hide that all the others were fetched.
         if uploads && read > 0 {
             self.asker.record(download, &path, None, read, None);

@@ -3,7 +3,9 @@
 //! What may be done with them is left to `staged` and the operations.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{Staged, StagedName, State};
 use crate::catalog::{Object, Storage};
@@ -28,7 +30,7 @@ type Bound = (Arc<Object<Storage>>, Vec<u8>, Weak<Staged>);
 
 impl Held {
     fn lock(&self) -> MutexGuard<'_, Shelves> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Takes in an upload, by the names that `state` gives. Its lock is held until then: one that ended before would stay

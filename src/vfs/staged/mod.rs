@@ -19,8 +19,9 @@ pub(super) mod unseen;
 
 use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, OnceLock};
 
+use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use rustix::fs::{AtFlags, Mode, OFlags};
 use rustix::io::Errno;
 
@@ -269,16 +270,16 @@ impl Staged {
     }
 
     pub(super) fn read(&self) -> RwLockReadGuard<'_, State> {
-        self.state.read().unwrap_or_else(PoisonError::into_inner)
+        self.state.read()
     }
 
     pub(super) fn write(&self) -> RwLockWriteGuard<'_, State> {
-        self.state.write().unwrap_or_else(PoisonError::into_inner)
+        self.state.write()
     }
 
     /// Where it goes, unless a step on it is under way.
     pub(super) fn target_now(&self) -> Option<(Place, VirtualPath)> {
-        let state = self.state.try_read().ok()?;
+        let state = self.state.try_read()?;
         Some((state.place.clone(), state.path.clone()))
     }
 
@@ -303,7 +304,7 @@ impl Staged {
     }
 
     pub(super) fn pieces(&self) -> MutexGuard<'_, Pieces> {
-        self.pieces.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pieces.lock()
     }
 
     /// The file itself was changed, or perhaps was.

@@ -5,8 +5,8 @@
 //! note becomes to `notes`.
 
 use std::os::fd::OwnedFd;
-use std::sync::MutexGuard;
 
+use parking_lot::MutexGuard;
 use rustix::fs::{AtFlags, FlockOperation, Mode, OFlags};
 use rustix::io::Errno;
 

@@ -5,8 +5,9 @@
 //! by the cleaning of staged files.
 
 use std::os::fd::OwnedFd;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::{AtFlags, Gid, Mode};
 use rustix::io::Errno;
 use tokio::sync::oneshot;
@@ -67,7 +68,7 @@ impl Vfs {
         if let Ok((unseen, _)) = &begun {
             asker.unseen = Some(unseen.clone());
         }
-        let (unseen, removed) = asker.recorded(FileVerb::FolderMade, path, None, begun)?;
+        let (unseen, removed) = asker.recorded(FileVerb::FolderCreated, path, None, begun)?;
         Ok(UnseenFolder {
             door: Self {
                 unseen: Some(unseen.clone()),
@@ -104,7 +105,7 @@ impl UnseenFolder {
             if let Err(error) = &named
                 && !is_told
             {
-                asker.record(FileVerb::FolderMade, &place.path, None, 0, Some(error.to_string()));
+                asker.record(FileVerb::FolderCreated, &place.path, None, 0, Some(error));
             }
             named
         } else {
@@ -194,7 +195,7 @@ impl Unseen {
     }
 
     fn events(&self) -> MutexGuard<'_, Option<Vec<Event>>> {
-        self.events.lock().unwrap_or_else(PoisonError::into_inner)
+        self.events.lock()
     }
 
     fn check_mounted(&self, asker: &Asker) -> Result<(), VfsError> {

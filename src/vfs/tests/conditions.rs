@@ -1,9 +1,10 @@
 //! Uploads that may take the place of one content only.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 
+use parking_lot::Mutex;
 use rustix::io::Errno;
 
 use super::house::{House, User, grant};
@@ -94,7 +95,7 @@ fn node_that_sees_who_waits(house: &House) -> (Vfs, Arc<AtomicBool>) {
     // Of each thread. Who waits in vain makes all attempts that there are.
     let attempts = Mutex::new(HashMap::<_, u32>::new());
     let plan = move |at| {
-        let (mut attempts, thread) = (attempts.lock().unwrap(), std::thread::current().id());
+        let (mut attempts, thread) = (attempts.lock(), std::thread::current().id());
         if at == FaultPoint::Lock {
             *attempts.entry(thread).or_default() += 1;
         } else if at == FaultPoint::Replace {

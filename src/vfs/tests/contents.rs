@@ -137,6 +137,33 @@ async fn whoever_may_not_read_learns_no_hash() {
     assert!(matches!(file.hashes(all(Hash::Md5)).await, Err(VfsError::Revoked(_))));
 }
 
+#[tokio::test]
+async fn events_distinguish_hashes_from_failed_opens_and_denials_from_errors() {
+    let house = House::new();
+    house.put("a", b"content");
+    let alice = User::alice(&house);
+    for (name, operations) in [("/a", &[List, Read][..]), ("/missing", &[List, Read]), ("/a", &[List])] {
+        house.grants(vec![grant("/", operations)]);
+        if alice
+            .vfs
+            .hashes(&alice.session, &path(name), all(Hash::Md5))
+            .await
+            .is_err()
+        {
+            assert!(alice.open(name, &reading()).await.is_err());
+        }
+    }
+    let expected = [
+        ("file-hashed", "success"),
+        ("file-hashed", "error"),
+        ("file-hashed", "denied"),
+        ("file-open-failed", "error"),
+        ("file-open-failed", "denied"),
+    ];
+    let operations = alice.vfs.inner.journal.tally().counts().operations;
+    assert_eq!(operations, expected.map(|key| (key, 1)).into());
+}
+
 /// Copies `/a` to a new `/b` and publishes it.
 async fn copy(alice: &User, from: u64, length: Option<u64>, at: u64) -> Result<u64, VfsError> {
     let source = alice.open("/a", &reading()).await?;

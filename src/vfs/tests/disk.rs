@@ -110,7 +110,7 @@ async fn an_interrupted_upload_that_does_not_reach_the_disk_is_not_kept() {
 
 #[tokio::test]
 async fn an_upload_that_is_let_go_of_after_a_refused_write_is_not_told_as_done() {
-    for (errno, outcome) in [(None, "done"), (Some(Errno::NOSPC), "refused")] {
+    for (errno, outcome) in [(None, "success"), (Some(Errno::NOSPC), "error")] {
         let house = House::new();
         let faults = Faults::planned(move |at| errno.filter(|_| at == FaultPoint::Write));
         let alice = User::new(&house, &house.node_with(1, faults), "alice");
@@ -444,15 +444,20 @@ async fn every_operation_and_every_fsync_is_timed() {
     alice.names("/in").await;
     let counts = alice.vfs.inner.journal.tally().counts();
     for operation in [
-        "folder-made",
+        "folder-created",
         "file-uploaded",
         "renamed",
         "file-deleted",
         "folder-listed",
     ] {
-        let seen = counts.seconds[operation];
-        assert!(seen.count == 1 && seen.sum > 0.0, "{operation}: {seen:?}");
+        let is_transfer = operation == "file-uploaded";
+        let (count, seconds) = if is_transfer {
+            &counts.transfers
+        } else {
+            &counts.durations
+        }[&[operation]];
+        assert!(count == 1 && seconds > 0.0, "{operation}: {count}, {seconds}");
     }
-    let fsyncs = counts.fsyncs[&name("disk")];
-    assert!(fsyncs.count >= 6 && fsyncs.sum > 0.0, "{fsyncs:?}");
+    let (count, seconds) = counts.fsyncs[&["disk"]];
+    assert!(count >= 6 && seconds > 0.0, "{count}, {seconds}");
 }

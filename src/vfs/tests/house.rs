@@ -1,9 +1,10 @@
 //! What the tests stand on: a folder, a view that can be changed, nodes, sessions.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use rustix::io::Errno;
 use tempfile::TempDir;
 
@@ -102,7 +103,7 @@ impl House {
 
     /// Changes the view; its revision rises.
     pub(super) fn change(&self, change: impl FnOnce(&mut View)) {
-        let mut current = self.view.lock().unwrap();
+        let mut current = self.view.lock();
         let mut view = View::clone(&current);
         view.revision += 1;
         change(&mut view);
@@ -145,14 +146,14 @@ impl House {
 
     pub(super) fn node_with(&self, id: u64, faults: Faults) -> Vfs {
         let view = self.view.clone();
-        let source = Arc::new(move || view.lock().unwrap().clone());
+        let source = Arc::new(move || view.lock().clone());
         Vfs::with_faults(source, self.clock.clone(), Journal::default(), id, faults)
     }
 
     /// A node that writes down what is done.
     pub(super) fn node_writing(&self, journal: Journal) -> Vfs {
         let view = self.view.clone();
-        let source = Arc::new(move || view.lock().unwrap().clone());
+        let source = Arc::new(move || view.lock().clone());
         Vfs::new(source, self.clock.clone(), journal, 1)
     }
 
@@ -166,7 +167,7 @@ impl House {
     }
 
     pub(super) fn session_by(&self, account: &str, credential: Credential) -> Arc<Session> {
-        let mut next = self.next_session.lock().unwrap();
+        let mut next = self.next_session.lock();
         *next += 1;
         let new = NewSession {
             principal: Principal {

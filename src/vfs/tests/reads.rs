@@ -124,7 +124,7 @@ async fn a_download_that_breaks_off_is_told_as_aborted() {
         let told = journal.tally().counts().operations;
         assert_eq!(
             told,
-            [((expected, "done"), 1)].into(),
+            [((expected, "success"), 1)].into(),
             "{read} of {asked_for:?}, {closed}"
         );
     };
@@ -154,7 +154,7 @@ async fn who_writes_into_what_he_fetches_is_told_to_have_fetched_it() {
             false => alice.interrupt(file).await,
         }
         let told = journal.tally().counts().operations;
-        assert_eq!(told, expected.map(|verb| ((verb, "done"), 1)).into(), "{closed}");
+        assert_eq!(told, expected.map(|verb| ((verb, "success"), 1)).into(), "{closed}");
     };
     check(true, ["file-uploaded", "file-downloaded"]).await;
     check(false, ["upload-aborted", "download-aborted"]).await;
@@ -226,7 +226,7 @@ async fn a_small_file_in_memory_is_closed_at_once_though_its_name_is_gone() {
         std::fs::remove_file(house.on_disk("a")).unwrap();
         drop(file);
         let operations = journal.tally().counts().operations;
-        operations.get(&("file-downloaded", "done")) == Some(&1)
+        operations.get(&("file-downloaded", "success")) == Some(&1)
     };
     holds_as_found(closes_at_once).await;
 }

@@ -1,10 +1,10 @@
 //! What groups give, and what limits take: sizes, names, rates, staleness; on the latest view, in what is open too.
 
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::FutureExt;
+use parking_lot::Mutex;
 
 use super::house::{House, User, account, grant, mount, name, path, reading, resuming, writing};
 use crate::catalog::pattern::{Scope, Syntax};
@@ -325,9 +325,7 @@ async fn nothing_is_done_by_a_node_that_has_had_no_confirmed_leader_for_too_long
     let alice = User::alice(&house);
     let age = std::sync::Arc::new(Mutex::new(Duration::ZERO));
     let source = age.clone();
-    alice
-        .vfs
-        .refuse_when_older(std::sync::Arc::new(move || *source.lock().unwrap()));
+    alice.vfs.refuse_when_older(std::sync::Arc::new(move || *source.lock()));
     let settings = Settings {
         max_staleness: Some(TimeSpan::secs(60)),
         ..Settings::default()
@@ -338,9 +336,9 @@ async fn nothing_is_done_by_a_node_that_has_had_no_confirmed_leader_for_too_long
     alice.upload("/a", b"content").await.unwrap();
     let file = alice.open("/a", &reading()).await.unwrap();
     file.read_at(0, 1).await.unwrap();
-    *age.lock().unwrap() = Duration::from_secs(61);
+    *age.lock() = Duration::from_secs(61);
     assert!(matches!(file.read_at(0, 1).await, Err(VfsError::Stale(_))));
     assert!(matches!(alice.upload("/b", b"").await, Err(VfsError::Stale(_))));
-    *age.lock().unwrap() = Duration::from_secs(1);
+    *age.lock() = Duration::from_secs(1);
     file.read_at(0, 1).await.unwrap();
 }

@@ -73,7 +73,7 @@ async fn an_upload_in_steps_whose_name_was_taken_keeps_its_bytes_and_is_publishe
 async fn of_an_upload_in_steps_only_a_step_that_broke_off_is_told_as_aborted_and_only_the_last_as_an_uploaded_file() {
     let house = House::new();
     let alice = User::alice(&house);
-    let mut expected = vec![("upload-continued", "done")];
+    let mut expected = vec![("upload-continued", "success")];
     let told = || {
         let operations = alice.vfs.inner.journal.tally().counts().operations;
         assert!(operations.values().all(|count| *count == 1), "{operations:?}");
@@ -87,10 +87,10 @@ async fn of_an_upload_in_steps_only_a_step_that_broke_off_is_told_as_aborted_and
     let upload = alice.go_on(id).await;
     upload.file().write_at(0, Bytes::from_static(b"ALL")).await.unwrap();
     assert_eq!(upload.rest_broken().await.unwrap().offset, 9);
-    expected.insert(0, ("upload-aborted", "done"));
+    expected.insert(0, ("upload-aborted", "success"));
     assert_eq!(told(), expected);
     alice.go_on(id).await.publish().await.unwrap();
-    expected.insert(0, ("file-uploaded", "done"));
+    expected.insert(0, ("file-uploaded", "success"));
     assert_eq!(told(), expected);
 }
 

@@ -1,10 +1,11 @@
 //! Takeovers from another node: what its old holder does late never reaches the published file.
 
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use rustix::io::Errno;
 
 use super::house::{House, User, path, resuming, writing};
@@ -23,11 +24,11 @@ pub(super) fn node_that_stops(house: &House, point: FaultPoint, nth: usize) -> (
     let (told, times) = (Mutex::new(told), Mutex::new(0));
     let plan = move |at| {
         if at == point {
-            let mut times = times.lock().unwrap();
+            let mut times = times.lock();
             *times += 1;
             if *times == nth {
                 arrived.send(()).unwrap();
-                told.lock().unwrap().recv().unwrap();
+                told.lock().recv().unwrap();
             }
         }
         None
@@ -43,7 +44,7 @@ fn copies_that_wait() -> (Faults, Receiver<()>, Sender<()>) {
     let plan = move |at| {
         if at == FaultPoint::CopyRange {
             let _ = arrived.send(());
-            let _ = told.lock().unwrap().recv();
+            let _ = told.lock().recv();
         }
         None
     };

@@ -48,7 +48,7 @@ async fn a_change_whose_client_hangs_up_meanwhile_is_told_in_its_event() {
     for (event, times) in [
         ("file-deleted", 1),
         ("renamed", 1),
-        ("folder-made", 1),
+        ("folder-created", 1),
         ("folder-removed", 1),
         ("linked", 2),
         ("attributes-set", 3),

@@ -47,7 +47,8 @@ async fn a_folder_is_seen_and_told_of_once_it_is_whole_and_looks_as_if_made_ther
     alice.make_folder("/made").await.unwrap();
     let told = || {
         let operations = journal.tally().counts().operations;
-        ["folder-made", "file-uploaded"].map(|event| operations.get(&(event, "done")).copied().unwrap_or_default())
+        ["folder-created", "file-uploaded"]
+            .map(|event| operations.get(&(event, "success")).copied().unwrap_or_default())
     };
     let folder = begin(&alice, "/new").await.unwrap();
     fill(&alice, &folder).await;
@@ -123,8 +124,8 @@ async fn a_folder_that_cannot_get_its_name_is_gone_and_what_has_the_name_stays()
     house.put("new/theirs", b"theirs");
     assert_eq!(folder.end(true).await, Err(VfsError::Exists));
     let told = journal.tally().counts().operations;
-    assert_eq!(told.get(&("folder-made", "refused")), Some(&1));
-    assert_eq!(told.get(&("folder-made", "done")), None);
+    assert_eq!(told.get(&("folder-created", "error")), Some(&1));
+    assert_eq!(told.get(&("folder-created", "success")), None);
     assert_eq!(alice.names("/new").await, [("theirs".to_owned(), 6)]);
     assert_eq!(begin(&alice, "/new").await.err(), Some(VfsError::Exists));
     let failing = User::new(&house, &house.node_failing(FaultPoint::Rename, Errno::NOSPC), "alice");
@@ -149,8 +150,8 @@ async fn a_folder_that_got_its_name_is_told_as_made_alone_though_the_storage_fai
     assert!(matches!(ended, Err(VfsError::Io(_))), "{ended:?}");
     assert!(house.on_disk("new").is_dir());
     let told = alice.vfs.inner.journal.tally().counts().operations;
-    assert_eq!(told.get(&("folder-made", "done")), Some(&1));
-    assert_eq!(told.get(&("folder-made", "refused")), None);
+    assert_eq!(told.get(&("folder-created", "success")), Some(&1));
+    assert_eq!(told.get(&("folder-created", "error")), None);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -6,6 +6,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use argosy_cluster::harness_error;
+use argosy_cluster::sim::HarnessError;
 use serde_json::{Value, json};
 
 use super::guest::{self, Image};
@@ -36,7 +38,7 @@ impl Bench {
     ///
     /// # Errors
     /// The step that failed.
-    pub fn start(asked: &Asked) -> Result<Self, String> {
+    pub fn start(asked: &Asked) -> Result<Self, HarnessError> {
         let image = guest::image(&asked.program, asked.kernel.as_deref(), &asked.folder)?;
         let mut bench = Self {
             machines: Vec::new(),
@@ -70,7 +72,7 @@ impl Bench {
         Ok(bench)
     }
 
-    fn add(&mut self, at: usize, asked: &Asked, image: &Image) -> Result<(), String> {
+    fn add(&mut self, at: usize, asked: &Asked, image: &Image) -> Result<(), HarnessError> {
         let make = match at {
             0 => Make::Init,
             _ => Make::Join(self.join_token()?),
@@ -90,7 +92,7 @@ impl Bench {
             let said = bench.machines[at].said();
             said.contains("GUEST made")
                 .then_some(())
-                .ok_or_else(|| last_lines(&said))
+                .ok_or_else(|| last_lines(&said).into())
         })?;
         let said = self.machines[at].said();
         if at == 0 {
@@ -98,7 +100,7 @@ impl Bench {
             self.token = token.ok_or("`argosy init` printed no token")?.trim().to_owned();
             let authority = authority(&said).ok_or("the first machine told no authority")?;
             let file = asked.folder.join("ca.crt");
-            std::fs::write(&file, authority).map_err(|error| format!("{}: {error}", file.display()))?;
+            std::fs::write(&file, authority).map_err(|error| harness_error!("{}: {error}", file.display()))?;
         }
         let address = SocketAddr::from((self.machines[at].address, ADMIN_PORT));
         let api = Api::new(address, &asked.folder.join("ca.crt"), &self.token)?;
@@ -110,18 +112,18 @@ impl Bench {
     ///
     /// # Errors
     /// It does not, in time.
-    pub fn wait_ready(&mut self, at: usize) -> Result<Duration, String> {
+    pub fn wait_ready(&mut self, at: usize) -> Result<Duration, HarnessError> {
         self.eventually(at, "is ready", |bench| {
             bench.apis[at].get("/health/ready", LOOK_MAX).map(drop)
         })
     }
 
-    fn wait_voters(&mut self) -> Result<(), String> {
+    fn wait_voters(&mut self) -> Result<(), HarnessError> {
         let count = self.machines.len();
         let waited = self.eventually(0, "has all voters", |bench| {
             let status = bench.apis[0].get("/api/v1/status", LOOK_MAX)?.to_string();
             let voters = status.matches("\"voter\":true").count();
-            (voters == count).then_some(()).ok_or(status)
+            (voters == count).then_some(()).ok_or(status.into())
         });
         waited.map(drop)
     }
@@ -130,8 +132,8 @@ impl Bench {
         &mut self,
         at: usize,
         what: &str,
-        mut done: impl FnMut(&Self) -> Result<(), String>,
-    ) -> Result<Duration, String> {
+        mut done: impl FnMut(&Self) -> Result<(), HarnessError>,
+    ) -> Result<Duration, HarnessError> {
         let begun = Instant::now();
         loop {
             let error = match done(self) {
@@ -143,28 +145,31 @@ impl Bench {
             let dead = machine.has_ended() || gave_up(&said);
             if dead || begun.elapsed() > BOOT_MAX {
                 let tail = last_lines(&said);
-                return Err(format!("{} {what}: not so: {error}; it said:\n{tail}", machine.name));
+                return Err(harness_error!(
+                    "{} {what}: not so: {error}; it said:\n{tail}",
+                    machine.name
+                ));
             }
             std::thread::sleep(Duration::from_millis(100));
         }
     }
 
-    fn join_token(&self) -> Result<String, String> {
+    fn join_token(&self) -> Result<String, HarnessError> {
         let asked = self.apis[0].ask("POST", "/api/v1/join-tokens", &[], None, LOOK_MAX);
-        let answer = asked.map_err(|error| error.to_string())?;
+        let answer = asked.map_err(HarnessError::new)?;
         let token = answer.body["token"].as_str();
         token
             .map(str::to_owned)
-            .ok_or(format!("no join token: {}", answer.body))
+            .ok_or(harness_error!("no join token: {}", answer.body))
     }
 
-    fn put(&self, path: &str, spec: &Value) -> Result<(), String> {
+    fn put(&self, path: &str, spec: &Value) -> Result<(), HarnessError> {
         let body = json!({ "spec": spec });
         let asked = self.apis[0].ask("PUT", path, &[], Some(&body), LOOK_MAX);
-        let answer = asked.map_err(|error| error.to_string())?;
+        let answer = asked.map_err(HarnessError::new)?;
         match answer.status {
             200..300 => Ok(()),
-            status => Err(format!("PUT {path}: {status} {}", answer.body)),
+            status => Err(harness_error!("PUT {path}: {status} {}", answer.body)),
         }
     }
 }
@@ -192,9 +197,9 @@ fn authority(said: &str) -> Option<String> {
     Some(between.replace('\r', "").trim().to_owned() + "\n")
 }
 
-fn public_key(key: &Path) -> Result<String, String> {
+fn public_key(key: &Path) -> Result<String, HarnessError> {
     let file: PathBuf = key.with_extension("pub");
-    let read = std::fs::read_to_string(&file).map_err(|error| format!("{}: {error}", file.display()))?;
+    let read = std::fs::read_to_string(&file).map_err(|error| harness_error!("{}: {error}", file.display()))?;
     Ok(read.trim().to_owned())
 }
 

@@ -8,7 +8,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use argosy_cluster::harness_error;
 use argosy_cluster::sim::Dice;
+use argosy_cluster::sim::HarnessError;
 
 /// What a disk writes whole or not at all, in bytes.
 pub const SECTOR: usize = 512;
@@ -122,8 +124,8 @@ impl Disk {
     ///
     /// # Errors
     /// A file that cannot be read.
-    pub fn load(image: &Path, forgets: Option<Duration>) -> Result<Self, String> {
-        let told = |error: std::io::Error| format!("{}: {error}", image.display());
+    pub fn load(image: &Path, forgets: Option<Duration>) -> Result<Self, HarnessError> {
+        let told = |error: std::io::Error| harness_error!("{}: {error}", image.display());
         let mut file = std::fs::File::open(image).map_err(told)?;
         let bytes = file.metadata().map_err(told)?.len();
         let mut disk = Self::new(bytes, forgets);
@@ -142,8 +144,8 @@ impl Disk {
     ///
     /// # Errors
     /// A file that cannot be written.
-    pub fn save(&self, image: &Path) -> Result<(), String> {
-        let told = |error: std::io::Error| format!("{}: {error}", image.display());
+    pub fn save(&self, image: &Path) -> Result<(), HarnessError> {
+        let told = |error: std::io::Error| harness_error!("{}: {error}", image.display());
         let mut file = std::fs::File::create(image).map_err(told)?;
         file.set_len(self.bytes).map_err(told)?;
         for (number, page) in &self.durable {

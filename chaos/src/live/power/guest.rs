@@ -8,6 +8,9 @@ use std::path::{Path, PathBuf};
 
 use crate::live::net::run;
 
+use argosy_cluster::harness_error;
+use argosy_cluster::sim::HarnessError;
+
 const SCRIPT: &str = include_str!("guest.sh");
 const MODULES: [&str; 5] = ["virtio_pci", "virtio_blk", "virtio_net", "virtio-rng", "ext4"];
 const FOLDERS: [&str; 10] = [
@@ -86,12 +89,13 @@ fn modules(told: &str) -> Vec<PathBuf> {
     found
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, String> {
-    std::fs::read(path).map_err(|error| format!("{}: {error}", path.display()))
+fn read(path: &Path) -> Result<Vec<u8>, HarnessError> {
+    std::fs::read(path).map_err(|error| harness_error!("{}: {error}", path.display()))
 }
 
-fn text(path: &Path) -> Result<&str, String> {
-    path.to_str().ok_or_else(|| format!("{}: not text", path.display()))
+fn text(path: &Path) -> Result<&str, HarnessError> {
+    path.to_str()
+        .ok_or_else(|| harness_error!("{}: not text", path.display()))
 }
 
 fn name_of(path: &Path) -> String {
@@ -102,8 +106,8 @@ fn name_of(path: &Path) -> String {
 ///
 /// # Errors
 /// There is none.
-fn newest_kernel() -> Result<PathBuf, String> {
-    let boot = std::fs::read_dir("/boot").map_err(|error| format!("/boot: {error}"))?;
+fn newest_kernel() -> Result<PathBuf, HarnessError> {
+    let boot = std::fs::read_dir("/boot").map_err(|error| harness_error!("/boot: {error}"))?;
     let mut found: Vec<PathBuf> = boot
         .filter_map(|entry| Some(entry.ok()?.path()))
         .filter(|path| name_of(path).starts_with("vmlinuz-"))
@@ -111,14 +115,14 @@ fn newest_kernel() -> Result<PathBuf, String> {
     found.sort();
     found
         .pop()
-        .ok_or_else(|| "no kernel in /boot: `apt-get install linux-image-cloud-amd64`, or say --kernel".to_owned())
+        .ok_or_else(|| harness_error!("no kernel in /boot: `apt-get install linux-image-cloud-amd64`, or say --kernel"))
 }
 
 /// Gathers all that a virtual machine starts from, in `folder`.
 ///
 /// # Errors
 /// What is missing.
-pub fn image(program: &Path, kernel: Option<&Path>, folder: &Path) -> Result<Image, String> {
+pub fn image(program: &Path, kernel: Option<&Path>, folder: &Path) -> Result<Image, HarnessError> {
     let kernel = kernel.map_or_else(newest_kernel, |kernel| Ok(kernel.to_owned()))?;
     let version = name_of(&kernel);
     let version = version.strip_prefix("vmlinuz-").unwrap_or_default();
@@ -155,12 +159,12 @@ pub fn image(program: &Path, kernel: Option<&Path>, folder: &Path) -> Result<Ima
     }
     archive.add("modules/order", PROGRAM, order.as_bytes());
     let first = folder.join("first.cpio");
-    std::fs::write(&first, archive.finish()).map_err(|error| format!("{}: {error}", first.display()))?;
+    std::fs::write(&first, archive.finish()).map_err(|error| harness_error!("{}: {error}", first.display()))?;
     Ok(Image { kernel, first })
 }
 
 /// The program without what only a debugger reads, where `strip` is there: it lies in the machine's memory.
-fn stripped(program: &Path, folder: &Path) -> Result<Vec<u8>, String> {
+fn stripped(program: &Path, folder: &Path) -> Result<Vec<u8>, HarnessError> {
     let slim = folder.join("argosy-stripped");
     match run(&["strip", "--strip-debug", "-o", text(&slim)?, text(program)?]) {
         Ok(_) => read(&slim),

@@ -4,7 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use argosy_cluster::harness_error;
 use argosy_cluster::sim::Dice;
+use argosy_cluster::sim::HarnessError;
 
 use super::bench::{Bench, since_power_on};
 use super::limits::{LOOKS_MAX, NAMES_PER_LOGIN, READS_MAX};
@@ -22,7 +24,7 @@ pub type Looked = BTreeMap<(usize, String), u32>;
 ///
 /// # Errors
 /// What could not be seen, often as it was tried.
-pub fn after_cut(bench: &Bench, desk: &Desk, looked: &mut Looked, all: bool) -> Result<Judged, String> {
+pub fn after_cut(bench: &Bench, desk: &Desk, looked: &mut Looked, all: bool) -> Result<Judged, HarnessError> {
     registers(bench, desk)?;
     let mut judged = linearizable::check(&desk.history.operations());
     let broken = &mut judged.broken;
@@ -41,13 +43,13 @@ pub fn after_cut(bench: &Bench, desk: &Desk, looked: &mut Looked, all: bool) -> 
 }
 
 /// Reads every register at every node.
-fn registers(bench: &Bench, desk: &Desk) -> Result<(), String> {
+fn registers(bench: &Bench, desk: &Desk) -> Result<(), HarnessError> {
     let mut dice = Dice::new(1);
     for key in desk.keys() {
         for (at, machine) in bench.machines.iter().enumerate() {
             let mut looks = (0..READS_MAX).map(|_| desk.once(9_000 + at as u64, at, &key, Action::Read, &mut dice));
             if !looks.any(|seen| matches!(seen, Outcome::Read(_))) {
-                return Err(format!("{} does not answer what {key} is", machine.name));
+                return Err(harness_error!("{} does not answer what {key} is", machine.name));
             }
         }
     }
@@ -55,8 +57,8 @@ fn registers(bench: &Bench, desk: &Desk) -> Result<(), String> {
 }
 
 /// What the nodes' own histories say.
-fn histories(desk: &Desk) -> Result<Vec<Broken>, String> {
-    let mut last = String::new();
+fn histories(desk: &Desk) -> Result<Vec<Broken>, HarnessError> {
+    let mut last = HarnessError::default();
     for _ in 0..LOOKS_MAX {
         match records::judge(desk) {
             Ok(broken) => return Ok(broken),
@@ -78,9 +80,9 @@ fn names(files: &Files, at: usize, looked: &mut Looked, all: bool) -> Vec<String
 }
 
 /// Reads names back from a node and judges them.
-fn names_at(files: &Files, node: &str, names: &[String]) -> Result<Vec<Broken>, String> {
+fn names_at(files: &Files, node: &str, names: &[String]) -> Result<Vec<Broken>, HarnessError> {
     let folder = files.folder().join(format!("back-{node}"));
-    let told = |error: std::io::Error| format!("{}: {error}", folder.display());
+    let told = |error: std::io::Error| harness_error!("{}: {error}", folder.display());
     let mut stands = Vec::new();
     for names in names.chunks(NAMES_PER_LOGIN) {
         drop(std::fs::remove_dir_all(&folder));
@@ -90,13 +92,13 @@ fn names_at(files: &Files, node: &str, names: &[String]) -> Result<Vec<Broken>, 
             .iter()
             .map(|name| format!("-get {name} {}/{name}\n", folder.display()));
         let batch: String = gets.collect();
-        let mut last = String::new();
+        let mut last = HarnessError::default();
         let came = (0..LOOKS_MAX).any(|_| {
             let done = files.clients().sftp(0, ACCOUNT, &batch);
             done.map_err(|error| last = error).is_ok()
         });
         if !came {
-            return Err(format!("files cannot be read back at {node}: {last}"));
+            return Err(harness_error!("files cannot be read back at {node}: {last}"));
         }
         let shown = files.shown();
         let unique: BTreeSet<&String> = names.iter().collect();

@@ -6,12 +6,15 @@ use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use argosy_cluster::harness_error;
 use argosy_cluster::sim::Dice;
+use argosy_cluster::sim::HarnessError;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::disk::{Disk, Loss, Lost};
 use super::guest::Image;
@@ -70,20 +73,21 @@ impl Machine {
     ///
     /// # Errors
     /// The step that failed.
-    pub fn new(place: &Place<'_>, image: &Image, forgets: Option<Duration>) -> Result<Self, String> {
+    pub fn new(place: &Place<'_>, image: &Image, forgets: Option<Duration>) -> Result<Self, HarnessError> {
         let fresh = place.folder.join(format!("{}.fresh", place.name));
         let path = fresh.display().to_string();
-        let file = std::fs::File::create(&fresh).map_err(|error| format!("{path}: {error}"))?;
-        file.set_len(DISK_BYTES).map_err(|error| format!("{path}: {error}"))?;
+        let file = std::fs::File::create(&fresh).map_err(|error| harness_error!("{path}: {error}"))?;
+        file.set_len(DISK_BYTES)
+            .map_err(|error| harness_error!("{path}: {error}"))?;
         run(&["mkfs.ext4", "-q", "-F", "-E", "nodiscard,lazy_itable_init=1", &path])?;
         let disk = Disk::load(&fresh, forgets)?;
-        std::fs::remove_file(&fresh).map_err(|error| format!("{path}: {error}"))?;
+        std::fs::remove_file(&fresh).map_err(|error| harness_error!("{path}: {error}"))?;
         // QEMU makes its link itself, so that nothing is left of it: this puts it on the bridge.
         let link = place.folder.join("link-up");
         let script = format!("#!/bin/sh\nexec ip link set \"$1\" master {} up\n", place.bridge);
         std::fs::write(&link, script)
             .and_then(|()| std::fs::set_permissions(&link, std::fs::Permissions::from_mode(0o755)))
-            .map_err(|error| format!("{}: {error}", link.display()))?;
+            .map_err(|error| harness_error!("{}: {error}", link.display()))?;
         Ok(Self {
             name: place.name.to_owned(),
             address: place.address,
@@ -100,7 +104,7 @@ impl Machine {
 
     /// Its disk.
     pub fn disk(&self) -> MutexGuard<'_, Disk> {
-        self.disk.lock().unwrap_or_else(PoisonError::into_inner)
+        self.disk.lock()
     }
 
     /// What it said so far.
@@ -112,11 +116,11 @@ impl Machine {
     ///
     /// # Errors
     /// The step that failed.
-    pub fn power_on(&mut self, make: &Make, eager: bool) -> Result<(), String> {
+    pub fn power_on(&mut self, make: &Make, eager: bool) -> Result<(), HarnessError> {
         let socket = self.folder.join(format!("{}.disk", self.name));
         drop(std::fs::remove_file(&socket));
-        let listener = UnixListener::bind(&socket).map_err(|error| format!("{}: {error}", socket.display()))?;
-        let told = |error: std::io::Error| format!("{}: {error}", self.name);
+        let listener = UnixListener::bind(&socket).map_err(|error| harness_error!("{}: {error}", socket.display()))?;
+        let told = |error: std::io::Error| harness_error!("{}: {error}", self.name);
         listener.set_nonblocking(true).map_err(told)?;
         let qemu = self.qemu(&socket, make, eager).spawn().map_err(told)?;
         let over = Arc::new(AtomicBool::new(false));

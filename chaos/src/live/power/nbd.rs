@@ -4,7 +4,8 @@
 //! What survives a power cut is left to `disk`.
 
 use std::io::{Error, ErrorKind, Read, Result, Write};
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use super::disk::Disk;
 use super::limits::{OPTION_BYTES_MAX, OPTIONS_MAX, REQUEST_BYTES_MAX};
@@ -119,7 +120,7 @@ fn read_bytes(stream: &mut impl Read, length: u32) -> Result<Vec<u8>> {
 /// # Errors
 /// A client that breaks off or speaks another protocol.
 pub fn serve<S: Read + Write>(stream: &mut S, disk: &Mutex<Disk>) -> Result<()> {
-    let bytes = disk.lock().unwrap_or_else(PoisonError::into_inner).bytes();
+    let bytes = disk.lock().bytes();
     if !negotiate(stream, bytes)? {
         return Ok(());
     }
@@ -133,7 +134,7 @@ pub fn serve<S: Read + Write>(stream: &mut S, disk: &Mutex<Disk>) -> Result<()> 
         };
         let mut read = Vec::new();
         let error = {
-            let mut disk = disk.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut disk = disk.lock();
             match request.verb {
                 Verb::Disconnect => return Ok(()),
                 Verb::Flush => {
@@ -249,7 +250,7 @@ mod tests {
             ours.shutdown(std::net::Shutdown::Write).unwrap();
             ours.read_to_end(&mut answered).unwrap();
         });
-        (answered.split_off(18), disk.into_inner().unwrap())
+        (answered.split_off(18), disk.into_inner())
     }
 
     #[test]

@@ -4,13 +4,16 @@ use super::run::{Asked, Verdict};
 use crate::html;
 use crate::story::{Story, told};
 
+use argosy_cluster::harness_error;
+use argosy_cluster::sim::HarnessError;
+
 /// Writes `report.html` into the run's folder.
 ///
 /// # Errors
 /// A folder that cannot be written.
-pub fn write(asked: &Asked, verdict: &Verdict) -> Result<(), String> {
+pub fn write(asked: &Asked, verdict: &Verdict) -> Result<(), HarnessError> {
     let file = asked.folder.join("report.html");
-    std::fs::write(&file, page(asked, verdict)).map_err(|error| format!("{}: {error}", file.display()))
+    std::fs::write(&file, page(asked, verdict)).map_err(|error| harness_error!("{}: {error}", file.display()))
 }
 
 fn page(asked: &Asked, verdict: &Verdict) -> String {

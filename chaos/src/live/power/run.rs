@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use argosy_cluster::sim::Dice;
+use argosy_cluster::sim::HarnessError;
 
 use super::bench::Bench;
 use super::disk::{Loss, Lost};
@@ -156,7 +157,7 @@ impl Verdict {
 ///
 /// # Errors
 /// What kept it from running; a broken promise is in the verdict.
-pub fn run(asked: &Asked) -> Result<Verdict, String> {
+pub fn run(asked: &Asked) -> Result<Verdict, HarnessError> {
     let begun = Instant::now();
     let mut bench = Bench::start(asked)?;
     println!(
@@ -270,7 +271,7 @@ fn start_again(
     cut: &mut Cut,
     after: &mut After,
     dice: &mut Dice,
-) -> Result<Judged, String> {
+) -> Result<Judged, HarnessError> {
     cut.lost = lose(bench, cut.loss, dice);
     if cut.again {
         power_on(bench, after.eager)?;
@@ -285,13 +286,13 @@ fn start_again(
             return match error.contains("GUEST cannot mount") {
                 // No promise is about a file system that is lost.
                 true => Err(error),
-                false => Ok(not_back(error)),
+                false => Ok(not_back(error.to_string())),
             };
         }
     }
     (cut.ready, cut.back) = (begun.elapsed(), desk.begun.elapsed());
     let looked = look::after_cut(bench, desk, &mut after.looked, after.last);
-    Ok(looked.unwrap_or_else(not_back))
+    Ok(looked.unwrap_or_else(|error| not_back(error.to_string())))
 }
 
 /// A node that does not start, or does not answer.
@@ -302,7 +303,7 @@ fn not_back(error: String) -> Judged {
     }
 }
 
-fn power_on(bench: &mut Bench, eager: bool) -> Result<(), String> {
+fn power_on(bench: &mut Bench, eager: bool) -> Result<(), HarnessError> {
     let mut machines = bench.machines.iter_mut();
     machines.try_for_each(|machine| machine.power_on(&Make::Init, eager))
 }
@@ -312,7 +313,7 @@ fn lose(bench: &Bench, loss: Loss, dice: &mut Dice) -> Vec<Lost> {
 }
 
 /// Stops the machines where a promise is broken, and keeps their disks for whoever looks for the reason.
-fn keep_disks(asked: &Asked, bench: &mut Bench) -> Result<(), String> {
+fn keep_disks(asked: &Asked, bench: &mut Bench) -> Result<(), HarnessError> {
     for machine in &mut bench.machines {
         machine.power_off();
         let file = asked.folder.join(format!("{}.img", machine.name));

@@ -8,8 +8,9 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
+use super::control::ControlError;
 use super::job::{Job, Kind, Outcome};
-use super::{Connection, Reason};
+use super::{Connection, ConnectionEndError};
 use crate::catalog::PassiveAddress;
 use crate::protocols::ftp::data::candidates::Candidates;
 use crate::protocols::ftp::data::passive::Expected;
@@ -23,7 +24,7 @@ use crate::session::Credential;
 
 impl Connection {
     /// Answers what waits, until a job runs.
-    pub(super) async fn answer_all(&mut self) -> Result<(), Reason> {
+    pub(super) async fn answer_all(&mut self) -> Result<(), ConnectionEndError> {
         while self.job.is_none() {
             let Some(line) = self.lines.pop_front() else {
                 return Ok(());
@@ -33,7 +34,7 @@ impl Connection {
         Ok(())
     }
 
-    async fn answer(&mut self, line: Line) -> Result<(), Reason> {
+    async fn answer(&mut self, line: Line) -> Result<(), ConnectionEndError> {
         self.active_at = Instant::now();
         let holds_nul = line == Line::Nul;
         match self.state.line(line) {
@@ -52,7 +53,7 @@ impl Connection {
             Step::Quit(reply) => {
                 self.say(&reply).await?;
                 self.control.close().await;
-                Err("the client ended the session".to_owned())
+                Err(ConnectionEndError::Quit)
             }
             Step::Secure(private) => self.begin_tls(private).await,
             Step::Certify(user) => self.certify(user).await,
@@ -75,11 +76,11 @@ impl Connection {
     }
 
     /// Bytes came.
-    pub(super) async fn received(&mut self, read: io::Result<usize>) -> Result<(), Reason> {
+    pub(super) async fn received(&mut self, read: io::Result<usize>) -> Result<(), ConnectionEndError> {
         match read {
             Ok(0) => self.gone = true,
             Ok(_) => {}
-            Err(error) if self.job.is_none() => return Err(format!("the connection broke: {error}")),
+            Err(error) if self.job.is_none() => return Err(ControlError::Io(error).into()),
             Err(_) => self.gone = true,
         }
         loop {
@@ -92,13 +93,13 @@ impl Connection {
         let is_transfer = self.job.as_ref().is_some_and(Job::is_transfer);
         if self.gone && is_transfer && !self.quits {
             // Nobody is there any more to whom it matters.
-            return Err("the client ended the connection in a transfer".to_owned());
+            return Err(ConnectionEndError::DisconnectedInTransfer);
         }
         Ok(())
     }
 
     /// A line came; what may not wait is answered at once, if nothing before it waits.
-    async fn arrived(&mut self, line: Line) -> Result<(), Reason> {
+    async fn arrived(&mut self, line: Line) -> Result<(), ConnectionEndError> {
         let command = match &line {
             Line::Whole(line) => command::parse(line).ok(),
             _ => None,
@@ -189,7 +190,7 @@ impl Connection {
         })
     }
 
-    async fn open_passive(&mut self, form: PassiveForm) -> Result<(), Reason> {
+    async fn open_passive(&mut self, form: PassiveForm) -> Result<(), ConnectionEndError> {
         self.opening = None;
         match self.open() {
             Ok(opening) => self.opening = Some(opening),
@@ -218,7 +219,7 @@ impl Connection {
     }
 
     /// The client is told where to go.
-    async fn told(&mut self, address: Result<Ipv4Addr, Reply>) -> Result<(), Reason> {
+    async fn told(&mut self, address: Result<Ipv4Addr, Reply>) -> Result<(), ConnectionEndError> {
         let reply = match (address, self.opening.as_ref().and_then(Opening::port)) {
             (Ok(address), Some(port)) => {
                 let shown = address::show_port(SocketAddrV4::new(address, port));
@@ -249,7 +250,7 @@ impl Connection {
         }));
     }
 
-    async fn transfer(&mut self, transfer: Transfer) -> Result<(), Reason> {
+    async fn transfer(&mut self, transfer: Transfer) -> Result<(), ConnectionEndError> {
         let own = self
             .control
             .stream()
@@ -296,7 +297,7 @@ impl Connection {
     }
 
     /// A job is done.
-    pub(super) async fn done(&mut self, outcome: Outcome) -> Result<(), Reason> {
+    pub(super) async fn done(&mut self, outcome: Outcome) -> Result<(), ConnectionEndError> {
         let unheard = self.job.as_mut().and_then(Job::unheard);
         self.job = None;
         self.active_at = Instant::now();
@@ -320,7 +321,7 @@ impl Connection {
 
     /// Publishes an upload, unless its client aborts it, which it says just before it closes the data connection, or is
     /// gone without having said that this was all: a process that was killed closes both its connections.
-    async fn publish(&mut self, received: Received) -> Result<(), Reason> {
+    async fn publish(&mut self, received: Received) -> Result<(), ConnectionEndError> {
         while !self.gone && self.lines.len() < QUEUE_MAX && self.control.has_more() {
             let Ok(read) = timeout(LAST_WORD_MAX, self.control.read()).await else {
                 break;
@@ -336,7 +337,7 @@ impl Connection {
         }
         if !received.is_sure && self.gone && !self.quits {
             drop(received);
-            return Err("the client was gone at the end of an upload, which was not published".to_owned());
+            return Err(ConnectionEndError::DisconnectedBeforePublish);
         }
         let Some(context) = self.context() else { return Ok(()) };
         self.job = Some(Job::new(Kind::Publication, async move {

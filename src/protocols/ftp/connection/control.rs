@@ -13,6 +13,25 @@ use crate::listener::{Stream, Unsecured, is_strangers_header};
 use crate::protocols::ftp::limits::{CONTROL_READ_BYTES, GOODBYE, REPLY_MAX, URGENT_READS_MAX};
 use crate::protocols::ftp::wire::{Framer, Reply};
 
+/// A failure to use or secure the control connection.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ControlError {
+    #[error("the connection is gone")]
+    Closed,
+    #[error("the connection broke: {0}")]
+    Io(#[source] std::io::Error),
+    #[error("the client took no reply")]
+    ReplyTimeout,
+    #[error("{0}")]
+    Handshake(String),
+    #[error(transparent)]
+    Config(#[from] crate::listener::tls::TlsConfigError),
+    #[error(transparent)]
+    Resumption(#[from] rustls::Error),
+    #[error(transparent)]
+    ClientCertificate(#[from] crate::auth::Refused),
+}
+
 /// A control connection's bytes.
 pub(super) struct Control {
     /// `None` while TLS begins, and once that or a reply failed.
@@ -78,9 +97,9 @@ impl Control {
     ///
     /// # Errors
     /// The client is gone or takes nothing; why, for the journal.
-    pub(super) async fn say(&mut self, reply: &Reply) -> Result<(), String> {
+    pub(super) async fn say(&mut self, reply: &Reply) -> Result<(), ControlError> {
         let Some(stream) = &mut self.stream else {
-            return Err("the connection is gone".to_owned());
+            return Err(ControlError::Closed);
         };
         let bytes = reply.to_bytes();
         let saying = async {
@@ -89,8 +108,8 @@ impl Control {
         };
         let reason = match timeout(REPLY_MAX, saying).await {
             Ok(Ok(())) => return Ok(()),
-            Ok(Err(error)) => format!("the connection broke: {error}"),
-            Err(_) => "the client took no reply".to_owned(),
+            Ok(Err(error)) => ControlError::Io(error),
+            Err(_) => ControlError::ReplyTimeout,
         };
         // Perhaps a part of the reply is out: the next one would be read as its rest.
         self.stream = None;
@@ -106,9 +125,9 @@ impl Control {
         config: Arc<rustls::ServerConfig>,
         deadline: Duration,
         mark: &[u8],
-    ) -> Result<(), String> {
+    ) -> Result<(), ControlError> {
         self.framer.clear();
-        let stream = self.stream.take().ok_or("the connection is gone")?;
+        let stream = self.stream.take().ok_or(ControlError::Closed)?;
         match stream.secure_marked(config, deadline, mark).await {
             Ok(stream) => {
                 self.stream = Some(stream);
@@ -116,7 +135,7 @@ impl Control {
             }
             Err(unsecured) => {
                 self.is_told = is_strangers_header(&unsecured.error);
-                let reason = unsecured.error.to_string();
+                let reason = ControlError::Handshake(unsecured.error.to_string());
                 self.unsecured = Some(unsecured);
                 Err(reason)
             }

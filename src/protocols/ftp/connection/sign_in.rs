@@ -5,10 +5,13 @@
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
+use super::control::ControlError;
 use super::job::{Job, Kind, Outcome};
-use super::{Connection, Reason};
+use super::{Connection, ConnectionEndError};
 use crate::auth::Joined;
+use crate::auth::Refused;
 use crate::catalog::DataPeer;
+use crate::listener::tls::TlsConfigError;
 use crate::protocols::ftp::limits::CONTROL_HANDSHAKE_MAX;
 use crate::protocols::ftp::login;
 use crate::protocols::ftp::wire::Reply;
@@ -20,14 +23,14 @@ impl Connection {
     ///
     /// # Errors
     /// Why it failed.
-    pub(super) async fn secure(&mut self) -> Result<(), String> {
+    pub(super) async fn secure(&mut self) -> Result<(), ControlError> {
         // Who has not signed in after the grace is sent away: a handshake is no way round that.
         let grace = self.grace_at.saturating_duration_since(Instant::now());
         let deadline = grace.min(CONTROL_HANDSHAKE_MAX);
-        let source = self.service.tls.clone().ok_or("the service has no certificate")?;
+        let source = self.service.tls.clone().ok_or(TlsConfigError::NoCertificate)?;
         let mut config = source()?;
         if self.settings.spec.ftp.data_peer == DataPeer::Resumed {
-            config = self.marks.only(&config).map_err(|error| error.to_string())?;
+            config = self.marks.only(&config)?;
         }
         self.control.secure(config, deadline, self.marks.control()).await?;
         let chain = self
@@ -37,21 +40,21 @@ impl Connection {
             .unwrap_or_default();
         let authenticator = &self.service.node.authenticator;
         let shown = authenticator.shown_certificate(chain, &self.service.name);
-        self.certificate = shown.map_err(|refused| refused.reason)?;
+        self.certificate = shown?;
         if self.certificate.is_some() {
             self.state.certified();
         }
         Ok(())
     }
 
-    pub(super) async fn begin_tls(&mut self, private: bool) -> Result<(), Reason> {
+    pub(super) async fn begin_tls(&mut self, private: bool) -> Result<(), ConnectionEndError> {
         let usable = match &self.service.tls {
             Some(source) => source().map(drop),
-            None => Err("the service has no certificate".to_owned()),
+            None => Err(TlsConfigError::NoCertificate),
         };
         if let Err(reason) = usable {
             // Why is in the log since it is so; any stranger may ask, as often as it likes.
-            tracing::debug!(service = %self.service.name, reason, "no TLS");
+            tracing::debug!(service = %self.service.name, %reason, "no TLS");
             return self
                 .say(&Reply::new(431, "There is no TLS just now; try again later."))
                 .await;
@@ -60,7 +63,7 @@ impl Connection {
         self.lines.clear();
         self.quits = false;
         self.say(&Reply::new(234, "TLS begins.")).await?;
-        self.secure().await.map_err(|reason| format!("no TLS: {reason}"))?;
+        self.secure().await.map_err(ConnectionEndError::Tls)?;
         self.state.secured(private);
         Ok(())
     }
@@ -74,7 +77,7 @@ impl Connection {
     }
 
     /// USER with a certificate: it lets in (232), or the password is asked for all the same (RFC 4217, section 11).
-    pub(super) async fn certify(&mut self, user: String) -> Result<(), Reason> {
+    pub(super) async fn certify(&mut self, user: String) -> Result<(), ConnectionEndError> {
         let Some(certificate) = &self.certificate else {
             return self.say(&Reply::new(331, "The password, please.")).await;
         };
@@ -86,22 +89,26 @@ impl Connection {
                 self.say(&Reply::new(331, "The password too, please.")).await
             }
             Err(reason) => {
-                tracing::debug!(user, reason, "the certificate lets nobody in");
+                tracing::debug!(user, %reason, "the certificate lets nobody in");
                 self.say(&Reply::new(331, "The password, please.")).await
             }
         }
     }
 
-    pub(super) async fn proven(&mut self, user: String, proven: Result<Principal, String>) -> Result<(), Reason> {
+    pub(super) async fn proven(
+        &mut self,
+        user: String,
+        proven: Result<Principal, Refused>,
+    ) -> Result<(), ConnectionEndError> {
         self.begin(&user, proven, "password").await
     }
 
     async fn begin(
         &mut self,
         user: &str,
-        proven: Result<Principal, String>,
+        proven: Result<Principal, Refused>,
         method: &'static str,
-    ) -> Result<(), Reason> {
+    ) -> Result<(), ConnectionEndError> {
         let proven = proven.map(|principal| match &self.certificate {
             Some(certificate) => principal.within(certificate),
             None => principal,
@@ -142,7 +149,7 @@ impl Connection {
                 Err(self.goodbye(&text).await)
             }
             Err(NotBegun::Refused(reason)) => {
-                self.record_refusal(&self.claim(user, method), reason);
+                self.record_refusal(&self.claim(user, method), reason.to_string());
                 self.state.refused();
                 self.attempts += 1;
                 if self.attempts >= self.settings.spec.max_login_attempts {
@@ -168,7 +175,7 @@ impl Connection {
         self.service.node.refused(&self.service.refused_logins, claim, reason);
     }
 
-    pub(super) async fn restart(&mut self, reply: Reply) -> Result<(), Reason> {
+    pub(super) async fn restart(&mut self, reply: Reply) -> Result<(), ConnectionEndError> {
         self.opening = None;
         if let Some(registered) = self.registered.take() {
             self.service.node.ended(&registered, "the client began anew".to_owned());

@@ -5,8 +5,9 @@
 //! those that it hands out, and that of a data connection counts only once it was found to be the client's.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use rustls::ServerConfig;
 use rustls::crypto::aws_lc_rs::Ticketer;
 use rustls::server::{ProducesTickets, StoresServerSessions};
@@ -89,7 +90,7 @@ impl Marks {
     }
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<Mark>> {
-        self.data.lock().unwrap_or_else(PoisonError::into_inner)
+        self.data.lock()
     }
 }
 

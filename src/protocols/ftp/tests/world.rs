@@ -1,10 +1,11 @@
 //! One node with one FTP service and the account `alice`, whose files lie in a folder of the test.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 use tempfile::TempDir;
 use tokio::net::TcpStream;
@@ -92,7 +93,7 @@ impl World {
         let view = Arc::new(Mutex::new(Arc::new(view)));
         let views: ViewSource = {
             let view = view.clone();
-            Arc::new(move || view.lock().unwrap().clone())
+            Arc::new(move || view.lock().clone())
         };
         let (registry, journal, clock) = (Arc::new(Registry::default()), Journal::default(), Clock::system());
         let full = Arc::new(AtomicBool::new(false));
@@ -131,7 +132,7 @@ impl World {
         let config = Arc::new(Mutex::new(config));
         let source: TlsSource = {
             let config = config.clone();
-            Arc::new(move || Ok(config.lock().unwrap().clone()))
+            Arc::new(move || Ok(config.lock().clone()))
         };
         let tls = speaks_tls.then_some(source);
         let service = FtpService::new(name("ftp"), node, Shared::default(), tls);
@@ -159,7 +160,7 @@ impl World {
 
     /// Changes the view; its revision rises.
     pub(super) fn change(&self, change: impl FnOnce(&mut View)) {
-        let mut current = self.view.lock().unwrap();
+        let mut current = self.view.lock();
         let mut view = View::clone(&current);
         view.revision += 1;
         change(&mut view);
@@ -167,7 +168,7 @@ impl World {
     }
 
     pub(super) fn view(&self) -> Arc<View> {
-        self.view.lock().unwrap().clone()
+        self.view.lock().clone()
     }
 
     /// TLS as the view has it now, with this certificate of the service.
@@ -190,13 +191,13 @@ impl World {
             },
             None,
         );
-        *self.config.lock().unwrap() = built.unwrap().config;
+        *self.config.lock() = built.unwrap().config;
     }
 
     /// The service has another certificate, which no client of this world trusts.
     pub(super) fn exchange_certificate(&self) {
         let (_, _, config) = certificate();
-        *self.config.lock().unwrap() = config;
+        *self.config.lock() = config;
     }
 
     /// Changes the service.

@@ -66,7 +66,7 @@ async fn hashed(
         answer_bytes_max: 128,
     };
     let found = context.vfs.hashes(&context.session, path, hashing).await?;
-    Ok(found.iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(hex::encode(found))
 }
 
 /// A listing in the answer itself, cut at [`STATUS_BYTES_MAX`].

@@ -5,9 +5,9 @@
 //! come and go with the account's rights, and the folder on the disk does not tell.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::clock::UnixMillis;
@@ -73,7 +73,7 @@ impl Ahead {
         if mark == 0 || !settled || part.entries.is_empty() {
             return;
         }
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         all.retain(|kept| !kept.is_for(session, path, after));
         while all.len() >= AHEAD_MAX {
             all.pop_front();
@@ -88,7 +88,7 @@ impl Ahead {
 
     /// Takes what follows the name `after`, unless the folder, which has these attributes now, has changed.
     pub fn take(&self, session: SessionId, path: &VirtualPath, after: &[u8], folder: &Attributes) -> Option<Part> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         let at = all.iter().position(|kept| kept.is_for(session, path, after))?;
         let part = all.remove(at)?.part;
         (part.folder == (folder.mark, folder.modified)).then_some(part)
@@ -96,7 +96,7 @@ impl Ahead {
 
     /// Lets go of what nobody came for.
     pub fn sweep(&self, now: Instant) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         all.retain(|kept| kept.part.read_at + AHEAD_KEPT > now);
     }
 }

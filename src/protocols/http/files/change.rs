@@ -16,6 +16,23 @@ use crate::protocols::http::target::BadTarget;
 use crate::protocols::tree::{Failure, Walker};
 use crate::vfs::{AttributeChange, FileType, VfsError};
 
+/// An invalid request body for an attribute change.
+#[derive(Debug, thiserror::Error)]
+enum AttributeBodyError {
+    #[error("the body is not JSON: {0}")]
+    Json(#[source] serde_json::Error),
+    #[error("the body must be an object")]
+    NotObject,
+    #[error("`modified`: {0}")]
+    InvalidTime(String),
+    #[error("`mode` must be octal digits from 0000 to 0777")]
+    InvalidMode,
+    #[error("`{0}` must be text")]
+    NotText(String),
+    #[error("`{0}` cannot be set; `modified` and `mode` can")]
+    UnknownField(String),
+}
+
 impl<'a> Asked<'a> {
     fn walker(&'a self) -> Walker<'a> {
         Walker {
@@ -130,7 +147,7 @@ pub(super) async fn patch(asked: &Asked<'_>, body: &mut Incoming) -> Result<Answ
     asked.only(&[])?;
     let body = Limited::new(body, JSON_BYTES_MAX).collect().await;
     let body = body.map_err(|_| bad_request("the body could not be read, or is too long"))?;
-    let change = change(&body.to_bytes()).map_err(|reason| bad_request(&reason))?;
+    let change = change(&body.to_bytes()).map_err(|error| bad_request(&error.to_string()))?;
     let refused = |error| asked.refusal(&error);
     let set = asked.vfs().set_attributes(asked.session(), asked.path(), &change).await;
     set.map_err(refused)?;
@@ -139,24 +156,25 @@ pub(super) async fn patch(asked: &Asked<'_>, body: &mut Incoming) -> Result<Answ
     Ok(answer::json(StatusCode::OK, &entry(asked.path(), name, &attributes)))
 }
 
-fn change(body: &[u8]) -> Result<AttributeChange, String> {
-    let parsed = serde_json::from_slice(body).map_err(|error| format!("the body is not JSON: {error}"))?;
+fn change(body: &[u8]) -> Result<AttributeChange, AttributeBodyError> {
+    let parsed = serde_json::from_slice(body).map_err(AttributeBodyError::Json)?;
     let Value::Object(fields) = parsed else {
-        return Err("the body must be an object".to_owned());
+        return Err(AttributeBodyError::NotObject);
     };
     let mut change = AttributeChange::default();
     for (name, value) in &fields {
         match (&**name, value.as_str()) {
             ("modified", Some(text)) => {
-                let time = UnixMillis::from_rfc3339(text).map_err(|error| format!("`modified`: {error}"))?;
+                let time = UnixMillis::from_rfc3339(text)
+                    .map_err(|error| AttributeBodyError::InvalidTime(error.to_string()))?;
                 change.times = Some((time, time));
             }
             ("mode", Some(text)) => {
                 let mode = u32::from_str_radix(text, 8).ok().filter(|mode| *mode <= 0o777);
-                change.mode = Some(mode.ok_or("`mode` must be octal digits from 0000 to 0777")?);
+                change.mode = Some(mode.ok_or(AttributeBodyError::InvalidMode)?);
             }
-            ("modified" | "mode", None) => return Err(format!("`{name}` must be text")),
-            _ => return Err(format!("`{name}` cannot be set; `modified` and `mode` can")),
+            ("modified" | "mode", None) => return Err(AttributeBodyError::NotText(name.clone())),
+            _ => return Err(AttributeBodyError::UnknownField(name.clone())),
         }
     }
     Ok(change)

@@ -204,7 +204,7 @@ async fn end(connection: &Connection, live: &Live, id: &str) -> Result<Answer, R
         Ok(true) => Ok(answer::empty(StatusCode::NO_CONTENT)),
         Ok(false) => Err(refusal(NotOwn::Missing("You have no such session".to_owned()))),
         Err(reason) => {
-            tracing::warn!(reason, "a web session could not be ended everywhere");
+            tracing::warn!(%reason, "a web session could not be ended everywhere");
             let text = "It is not known whether the session has ended everywhere: try again in a moment";
             Err(refusal(NotOwn::Unavailable(text.to_owned())))
         }
@@ -232,7 +232,7 @@ async fn password(connection: &Connection, head: &Parts, body: &mut Incoming) ->
     match sign_in::change_password(connection, &name, old, Zeroizing::new(wish.new)).await {
         Ok(_) => Ok(answer::empty(StatusCode::NO_CONTENT)),
         Err(NotChanged::Refused(refused)) => {
-            sign_in::refused(connection, &name, refused.reason);
+            sign_in::refused(connection, &name, refused.to_string());
             Err(Box::new(NoSession::Refused.to(head)))
         }
         Err(NotChanged::Rules(complaints)) => {

@@ -13,6 +13,7 @@ use crate::catalog::{TokenRights, TokenScope};
 use crate::clock::UnixMillis;
 use crate::ids::{Name, SessionId};
 use crate::path::VirtualPath;
+use crate::protocols::held::NotLocked;
 
 /// The status of a refusal, and the word that stands in its type.
 pub fn status(refused: &NotOwn) -> (StatusCode, &'static str) {
@@ -56,7 +57,7 @@ pub fn new_token(
 ///
 /// # Errors
 /// It is not known whether the browser's has ended everywhere; why is for the log.
-pub async fn end_session(connection: &Connection, account: &Name, id: SessionId) -> Result<bool, String> {
+pub async fn end_session(connection: &Connection, account: &Name, id: SessionId) -> Result<bool, NotLocked> {
     let node = &connection.service.node;
     let everywhere = node.own_sessions.list(account.clone()).await;
     let Some(own) = everywhere.sessions.iter().find(|session| session.id == id) else {

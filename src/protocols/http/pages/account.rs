@@ -2,19 +2,20 @@
 //!
 //! Keys and tokens are left to `credentials`, sessions to `sessions`; what may be changed is judged by `auth`.
 
-use std::fmt::Write;
 use std::sync::Arc;
 
+use askama::Template;
 use http::StatusCode;
 use http::request::Parts;
 use hyper::body::Incoming;
 use zeroize::Zeroizing;
 
-use super::html::{Page, escape, named};
+use super::html::{Layout, plain, render};
 use super::{credentials, field, fields, other, said, sessions, sign_in, signed_in, to};
-use crate::auth::own::may_change_own;
+use crate::auth::own::{fingerprint_of, may_change_own};
 use crate::auth::{NotChanged, NotOwn};
-use crate::catalog::{Account, Object, OwnCredential};
+use crate::catalog::{Account, OwnCredential};
+use crate::ids::Name;
 use crate::protocols::http::answer::Answer;
 use crate::protocols::http::connection::Connection;
 use crate::protocols::http::kept::Live;
@@ -22,6 +23,7 @@ use crate::protocols::http::own;
 use crate::protocols::http::sign_in::{self as proofs, Failed};
 use crate::protocols::http::target::Query;
 use crate::protocols::http::web_session::WebSession;
+use crate::protocols::own_sessions::{Everywhere, OwnSession};
 
 /// What is said after something was done, by the word in `?done=`.
 const DONE: [(&str, &str); 5] = [
@@ -35,6 +37,47 @@ const DONE: [(&str, &str); 5] = [
     ("token-deleted", "The token was deleted."),
     ("session", "The session was ended."),
 ];
+
+/// The message at the top of the account page.
+pub(super) enum Notice<'a> {
+    None,
+    Success(&'a str),
+    Error(&'a str),
+    /// The only time that a token's secret is shown.
+    NewToken {
+        token: &'a Name,
+        secret: &'a str,
+    },
+}
+
+#[derive(Template)]
+#[template(path = "account.html")]
+struct AccountPage<'a> {
+    layout: Layout<'a>,
+    name: &'a Name,
+    account: &'a Account,
+    notice: Notice<'a>,
+    /// The fields of a rejected form, which are shown again.
+    sent: &'a Query,
+    sessions: Everywhere,
+    current: &'a WebSession,
+}
+
+impl AccountPage<'_> {
+    /// Returns the reason why the account cannot change this type of credential, if there is one.
+    fn locked(&self, credential: OwnCredential) -> Option<NotOwn> {
+        may_change_own(self.account, credential).err()
+    }
+
+    /// Returns the submitted value of a form field, or `initial` if it was not submitted.
+    fn value(&self, name: &str, initial: &str) -> String {
+        String::from_utf8_lossy(self.sent.get(name).unwrap_or(initial.as_bytes())).into_owned()
+    }
+
+    fn is_current(&self, session: &OwnSession) -> bool {
+        session.web.is_some_and(|web| web.id == self.current.id)
+    }
+}
 
 /// Who asks for the page.
 pub(super) struct Own<'a> {
@@ -65,53 +108,36 @@ impl<'a> Own<'a> {
         Ok((own, sent))
     }
 
-    /// The page; `notice` is HTML, and `sent` fills the forms again.
-    pub(super) async fn page(&self, status: StatusCode, notice: &str, sent: &Query) -> Answer {
+    /// Renders the account page, with the forms filled in from `sent`.
+    pub(super) async fn page(&self, status: StatusCode, notice: Notice<'_>, sent: &Query) -> Answer {
         let name = self.live.session().account();
         let view = (self.connection.service.node.views)();
         let Some(account) = view.accounts.get(name) else {
             return to("/sign-in");
         };
-        let mut body = format!(
-            "<main id=\"main\" tabindex=\"-1\" class=\"own\"><nav class=\"crumbs\" aria-label=\"Where you are\"><ol>\
-             <li><a href=\"/files/\">Files</a></li><li><a href=\"/account\" aria-current=\"page\">Your account</a></li></ol>\
-             </nav><h1>{}</h1>{notice}",
-            named(name.as_str().as_bytes())
-        );
-        password_section(&account, &mut body);
-        credentials::keys(&account.spec, sent, &mut body);
-        credentials::tokens(&account.spec, sent, &mut body);
-        sessions::section(self, &mut body).await;
-        body.push_str("</main>");
-        // Here, so that no form is forgotten; what people have written stands in the page escaped.
-        let of = format!(
-            "<input type=\"hidden\" name=\"of\" value=\"{}\"></form>",
-            escape(name.as_str())
-        );
-        let body = body.replace("</form>", &of);
-        Page {
-            title: "Your account",
-            account: Some(name),
-            goes_to: None,
-            body: &body,
-        }
-        .answer(self.connection, status)
+        let page = AccountPage {
+            layout: Layout::new(self.connection, Some(name)),
+            name,
+            account: &account.spec,
+            notice,
+            sent,
+            sessions: sessions::list(self).await,
+            current: &self.web,
+        };
+        render(&page, status)
     }
 
     /// The page with what was wrong.
     pub(super) async fn wrong(&self, says: &str, sent: &Query) -> Answer {
-        self.page(StatusCode::UNPROCESSABLE_ENTITY, &alert(says), sent).await
+        self.page(StatusCode::UNPROCESSABLE_ENTITY, Notice::Error(says), sent)
+            .await
     }
 
     /// The page with why something was not changed.
     pub(super) async fn refused(&self, refused: &NotOwn, sent: &Query) -> Answer {
         let (status, _) = own::status(refused);
-        self.page(status, &alert(&format!("{refused}.")), sent).await
+        self.page(status, Notice::Error(&format!("{refused}.")), sent).await
     }
-}
-
-fn alert(says: &str) -> String {
-    format!("<p class=\"said\" role=\"alert\">{}</p>", escape(says))
 }
 
 /// GET.
@@ -122,31 +148,9 @@ pub(super) async fn page(connection: &Connection, head: &Parts) -> Answer {
     };
     let query = Query::parse(head.uri.query()).unwrap_or_default();
     let done = field(&query, "done");
-    let notice = DONE.iter().find(|(word, _)| *word == done).map(|(_, says)| *says);
-    let notice = notice.map(|says| format!("<p class=\"done\" role=\"status\">{says}</p>"));
-    own.page(StatusCode::OK, &notice.unwrap_or_default(), &Query::default())
-        .await
-}
-
-fn password_section(account: &Object<Account>, body: &mut String) {
-    body.push_str("<section aria-labelledby=\"password-is\"><h2 id=\"password-is\">Password</h2>");
-    if let Err(refused) = may_change_own(&account.spec, OwnCredential::Password) {
-        let _ = write!(body, "<p class=\"note\">{refused}.</p></section>");
-        return;
-    }
-    let _ = write!(
-        body,
-        "<form method=\"post\" action=\"/account\" class=\"fields\">\
-         <input type=\"hidden\" autocomplete=\"username\" name=\"name\" value=\"{}\">\
-         <label for=\"password\">Current password</label><input id=\"password\" name=\"password\" type=\"password\" \
-         autocomplete=\"current-password\" required>\
-         <label for=\"new\">New password</label><input id=\"new\" name=\"new\" type=\"password\" \
-         autocomplete=\"new-password\" required>\
-         <label for=\"again\">The new password again</label><input id=\"again\" name=\"again\" type=\"password\" \
-         autocomplete=\"new-password\" required><button>Change the password</button></form>\
-         <p class=\"note\">Whoever else is signed in with the current password is then signed out.</p></section>",
-        escape(account.name.as_str())
-    );
+    let message = DONE.iter().find(|(word, _)| *word == done);
+    let notice = message.map_or(Notice::None, |(_, text)| Notice::Success(text));
+    own.page(StatusCode::OK, notice, &Query::default()).await
 }
 
 /// POST: a new password for the old one. The web session goes on with the new one; all others end.
@@ -167,7 +171,7 @@ pub(super) async fn password(connection: &Connection, head: &Parts, body: Incomi
     let principal = match proofs::change_password(connection, account.as_str(), old, new).await {
         Ok(principal) => principal,
         Err(NotChanged::Refused(refused)) => {
-            proofs::refused(connection, account.as_str(), refused.reason);
+            proofs::refused(connection, account.as_str(), refused.to_string());
             return own
                 .wrong("The current password is wrong. It was not changed.", &nothing)
                 .await;

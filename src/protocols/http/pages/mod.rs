@@ -24,6 +24,7 @@ mod sign_in;
 
 use std::sync::Arc;
 
+use askama::Template;
 use http::request::Parts;
 use http::{Method, Request, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
@@ -37,7 +38,30 @@ use super::sign_in::{NoSession, other_account};
 use super::target::Query;
 use super::web_session::{self, WebSession};
 use crate::ids::Name;
-use html::{Page, escape, whose};
+use html::{Layout, plain, render};
+
+#[derive(Template)]
+#[template(path = "message.html")]
+struct MessagePage<'a> {
+    layout: Layout<'a>,
+    title: &'a str,
+    text: &'a str,
+}
+
+#[derive(Template)]
+#[template(path = "other_account.html")]
+struct OtherAccountPage<'a> {
+    layout: Layout<'a>,
+    text: String,
+}
+
+/// Requests `url` again from this origin, so that the browser sends the `SameSite=Strict` cookie.
+#[derive(Template)]
+#[template(path = "refresh.html")]
+struct RefreshPage<'a> {
+    layout: Layout<'a>,
+    url: &'a str,
+}
 
 /// Answers one request for a page.
 pub async fn answer(connection: &Arc<Connection>, request: Request<Incoming>) -> Answer {
@@ -106,35 +130,14 @@ fn to(place: &str) -> Answer {
 
 /// A page that says one thing; `text` is plain.
 fn said(connection: &Connection, status: StatusCode, title: &str, text: &str) -> Answer {
-    let body = format!(
-        "<main id=\"main\" class=\"gate\">{}<h1>{}</h1><p>{}</p><p><a href=\"/files/\">To your files</a></p></main>",
-        whose(connection),
-        escape(title),
-        escape(text)
-    );
-    Page {
-        title,
-        account: None,
-        goes_to: None,
-        body: &body,
-    }
-    .answer(connection, status)
+    let layout = Layout::new(connection, None);
+    render(&MessagePage { layout, title, text }, status)
 }
 
 /// A page of one account has asked for something, and `now` has signed in with its browser since.
 fn other(connection: &Connection, now: &Name) -> Answer {
-    let body = format!(
-        "<main id=\"main\" class=\"gate\"><h1>Not done</h1><p>{}</p><p><a href=\"/files/\">To your files</a></p>\
-         <p><a href=\"/sign-in?next=/account&amp;name=\">Sign in again</a></p></main>",
-        escape(&other_account(now))
-    );
-    Page {
-        title: "Not done",
-        account: Some(now),
-        goes_to: None,
-        body: &body,
-    }
-    .answer(connection, StatusCode::UNAUTHORIZED)
+    let (layout, text) = (Layout::new(connection, Some(now)), other_account(now));
+    render(&OtherAccountPage { layout, text }, StatusCode::UNAUTHORIZED)
 }
 
 /// Whose page the link stands on that was followed; `None`: it does not say so, as only those to files do.
@@ -167,13 +170,10 @@ async fn signed_in(connection: &Connection, head: &Parts) -> Result<(WebSession,
         .is_some_and(|site| site == "cross-site" || site == "same-site");
     Err(Box::new(match refused {
         // Browsers do not send the cookie along with a link on a page of somebody else; from a page of ours they do.
-        NoSession::Nothing if from_elsewhere && head.method == Method::GET => Page {
-            title: "One moment",
-            account: None,
-            goes_to: Some(place),
-            body: "<main id=\"main\" class=\"gate\"><p>One moment.</p></main>",
+        NoSession::Nothing if from_elsewhere && head.method == Method::GET => {
+            let layout = Layout::new(connection, None);
+            render(&RefreshPage { layout, url: place }, StatusCode::OK)
         }
-        .answer(connection, StatusCode::OK),
         NoSession::TooMany(text) => said(connection, StatusCode::TOO_MANY_REQUESTS, "Not now", text),
         NoSession::Other(now) => other(connection, &now),
         NoSession::Nothing => sign_in::Form::new(place).answer(connection, StatusCode::UNAUTHORIZED),

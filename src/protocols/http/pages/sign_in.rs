@@ -2,13 +2,14 @@
 //!
 //! Proofs are judged by the room's `sign_in`, as those of programs are.
 
+use askama::Template;
 use http::StatusCode;
 use http::request::Parts;
 use hyper::body::Incoming;
 use zeroize::Zeroizing;
 
-use super::html::{Page, escape, whose};
-use super::{assets, field, fields, said, to};
+use super::html::{Layout, plain, render};
+use super::{field, fields, said, to};
 use crate::auth::NotChanged;
 use crate::protocols::http::answer::Answer;
 use crate::protocols::http::connection::Connection;
@@ -32,6 +33,13 @@ pub(super) struct Form<'a> {
     changes: bool,
 }
 
+#[derive(Template)]
+#[template(path = "sign_in.html")]
+struct SignInPage<'a> {
+    layout: Layout<'a>,
+    form: &'a Form<'a>,
+}
+
 impl<'a> Form<'a> {
     pub(super) fn new(next: &'a str) -> Self {
         Self {
@@ -43,42 +51,8 @@ impl<'a> Form<'a> {
     }
 
     pub(super) fn answer(&self, connection: &Connection, status: StatusCode) -> Answer {
-        let said = match self.says {
-            "" => String::new(),
-            text => format!("<p class=\"said\" role=\"alert\">{}</p>", escape(text)),
-        };
-        let (name, next) = (escape(self.name), escape(self.next));
-        let (first, second) = if self.name.is_empty() {
-            ("autofocus", "")
-        } else {
-            ("", "autofocus")
-        };
-        let (heading, old, more, button) = if self.changes {
-            let more = "<label for=\"new\">New password</label>\
-                <input id=\"new\" name=\"new\" type=\"password\" autocomplete=\"new-password\" required>\
-                <label for=\"again\">The new password again</label>\
-                <input id=\"again\" name=\"again\" type=\"password\" autocomplete=\"new-password\" required>";
-            ("Choose a new password", "Current password", more, "Change and sign in")
-        } else {
-            ("Sign in", "Password", "", "Sign in")
-        };
-        let (icon, whose) = (assets::href("icon.svg"), whose(connection));
-        let body = format!(
-            "<main id=\"main\" class=\"gate\"><img src=\"{icon}\" alt=\"\" width=\"40\" height=\"40\">\
-             {whose}<h1>{heading}</h1>{said}<form method=\"post\" action=\"/sign-in\">\
-             <label for=\"name\">Name</label><input id=\"name\" name=\"name\" value=\"{name}\" \
-             autocomplete=\"username\" autocapitalize=\"none\" spellcheck=\"false\" required {first}>\
-             <label for=\"password\">{old}</label><input id=\"password\" name=\"password\" type=\"password\" \
-             autocomplete=\"current-password\" {second}>{more}\
-             <input type=\"hidden\" name=\"next\" value=\"{next}\"><button class=\"main\">{button}</button></form></main>"
-        );
-        Page {
-            title: heading,
-            account: None,
-            goes_to: None,
-            body: &body,
-        }
-        .answer(connection, status)
+        let layout = Layout::new(connection, None);
+        render(&SignInPage { layout, form: self }, status)
     }
 }
 
@@ -137,7 +111,7 @@ pub(super) async fn post(connection: &Connection, body: Incoming) -> Answer {
             }
             Err(NotChanged::Refused(refused)) => {
                 form.changes = false;
-                Err(refused.reason)
+                Err(refused.to_string())
             }
         }
     } else {
@@ -149,7 +123,7 @@ pub(super) async fn post(connection: &Connection, body: Incoming) -> Answer {
                 form.says = &text;
                 return form.answer(connection, StatusCode::OK);
             }
-            Err(reason) => Err(reason),
+            Err(reason) => Err(reason.to_string()),
         }
     };
     let begun = match proven {
@@ -187,7 +161,7 @@ pub(super) async fn out(connection: &Connection, head: &Parts) -> Answer {
     let mut answer = match web_session::end(connection, &head.headers).await {
         Ok(()) => to("/sign-in"),
         Err(reason) => {
-            tracing::warn!(reason, "a web session could not be ended everywhere");
+            tracing::warn!(%reason, "a web session could not be ended everywhere");
             let text = "This browser has forgotten you, but the cluster could not be told to end the session \
                         everywhere. It ends by itself later; if somebody could have copied it, change your password.";
             said(

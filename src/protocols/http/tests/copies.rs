@@ -37,13 +37,13 @@ async fn a_copy_is_whole_here_and_on_another_storage_and_is_told_of_by_its_name(
         (false, "/other/c", other.path().join("c")),
         (true, "/other/dav-c", other.path().join("dav-c")),
     ] {
-        let (made, uploaded) = (world.recorded("folder-made"), world.recorded("file-uploaded"));
+        let (made, uploaded) = (world.recorded("folder-created"), world.recorded("file-uploaded"));
         let copied = copy(&world, dav, to).await;
         assert_eq!(copied.status, 201, "{to}: {copied:?}");
         for name in ["a", "e/f", "z"] {
             assert_eq!(std::fs::read(there.join(name)).unwrap(), name.as_bytes(), "{to}");
         }
-        assert_eq!(world.recorded("folder-made"), (made.0 + 2, made.1));
+        assert_eq!(world.recorded("folder-created"), (made.0 + 2, made.1));
         assert_eq!(world.recorded("file-uploaded"), (uploaded.0 + 3, uploaded.1));
     }
     assert_eq!(staged(&world), Vec::<String>::new());

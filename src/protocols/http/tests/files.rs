@@ -129,9 +129,9 @@ async fn who_lists_a_folder_without_its_last_slash_was_refused_nothing() {
     std::fs::create_dir(world.file("d")).unwrap();
     assert_eq!(world.ask("GET", &at("/d"), &[], b"").await.status, 200);
     assert_eq!(world.recorded("folder-listed"), (1, 0));
-    assert_eq!(world.recorded("file-opened"), (0, 0));
+    assert_eq!(world.recorded("file-open-failed"), (0, 0));
     assert_eq!(world.ask("GET", &at("/none"), &[], b"").await.status, 404);
-    assert_eq!(world.recorded("file-opened"), (0, 1));
+    assert_eq!(world.recorded("file-open-failed"), (0, 1));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -54,7 +54,7 @@ async fn a_tree_with_too_many_entries_is_left_alone_and_its_page_says_how_it_is_
         .text();
     for part in [
         "100,001 entries. These are more than the 50,000 that are sorted: they are shown by name, 500 at a time.",
-        "&amp;after=000499\">Next page</a>",
+        "&#38;after=000499\">Next page</a>",
     ] {
         assert!(page.contains(part), "{part}: {}", &page[..page.len().min(4000)]);
     }
@@ -100,7 +100,7 @@ async fn shows_page_after_page(world: &World, cookie: &str) {
         assert!(page.contains(&row(first, bytes)), "{after}: {first}");
         assert!(page.contains(&row(last, 0)), "{after}: {last}");
         assert!(
-            page.contains("100,00") && page.contains(&format!("&amp;after={last}\">Next page</a>")),
+            page.contains("100,00") && page.contains(&format!("&#38;after={last}\">Next page</a>")),
             "{after}"
         );
         assert_eq!(rows, 500, "{after}");

@@ -225,7 +225,7 @@ async fn a_person_keeps_keys_tokens_and_sessions_on_the_accounts_page() {
     let page = get(&world, "/account?done=key", &cookie).await.text();
     for part in [
         "role=\"status\">The key was added.",
-        "<bdi>&lt;b&gt;laptop</bdi>",
+        "<bdi>&#60;b&#62;laptop</bdi>",
         "SHA256:",
     ] {
         assert!(page.contains(part), "{part}: {page}");
@@ -240,7 +240,7 @@ async fn a_person_keeps_keys_tokens_and_sessions_on_the_accounts_page() {
     assert_eq!(wrong.status, 422);
     for part in [
         "role=\"alert\">The key was not taken",
-        ">no &quot;key&quot;</textarea>",
+        ">no &#34;key&#34;</textarea>",
         "value=\"mine\"",
     ] {
         assert!(wrong.text().contains(part), "{part}: {}", wrong.text());
@@ -264,7 +264,7 @@ async fn a_person_keeps_keys_tokens_and_sessions_on_the_accounts_page() {
     assert!(page.contains("<bdi>nightly</bdi>") && !page.contains(secret), "{page}");
     // The program's session is among the person's own, and can be ended; this one is not offered.
     assert!(
-        page.contains("token &quot;nightly&quot;") && page.contains("this one"),
+        page.contains("token &#34;nightly&#34;") && page.contains("this one"),
         "{page}"
     );
     let id = page

@@ -272,11 +272,11 @@ async fn names_are_shown_escaped_and_linked_exactly() {
     let page = get(&world, "/files/", &cookie).await;
     let text = page.text();
     for part in [
-        "<bdi>&quot;&gt;&lt;script&gt;alert(1)&lt;\u{fffd}</bdi>",
+        "<bdi>&#34;&#62;&#60;script&#62;alert(1)&#60;\u{fffd}</bdi>",
         "href=\"/files/%22%3E%3Cscript%3Ealert%281%29%3C%FF?of=alice\"",
         "<bdi>annual⟨U+202E⟩gpj.exe</bdi>",
-        "<bdi>it&#39;s &amp; so.txt</bdi>",
-        "<bdi>&lt;img src=x onerror=alert(1)&gt;</bdi>",
+        "<bdi>it&#39;s &#38; so.txt</bdi>",
+        "<bdi>&#60;img src=x onerror=alert(1)&#62;</bdi>",
     ] {
         assert!(text.contains(part), "{part}: {text}");
     }
@@ -319,7 +319,7 @@ async fn pages_say_whose_portal_it_is_once_it_has_a_name_and_nothing_in_the_name
     world.change_service(|service| {
         service.http.portal_name = "</title><script>Smith & \u{202e}Sons\"".to_owned();
     });
-    let name = "&lt;/title&gt;&lt;script&gt;Smith &amp; ⟨U+202E⟩Sons&quot;";
+    let name = "&#60;/title&#62;&#60;script&#62;Smith &#38; ⟨U+202E⟩Sons&#34;";
     for (target, cookie) in pages {
         let page = get(&world, target, cookie).await.text();
         assert!(page.contains(&format!(" - {name}</title>")), "{target}: {page}");
@@ -465,7 +465,7 @@ async fn a_search_finds_what_lies_in_folders_below_and_says_when_it_left_some_ou
     for part in [
         "data-path=\"/offers\"",
         "data-path=\"/offers/smith%20%26%20co/Offer%207.pdf\"",
-        "<bdi>offers/smith &amp; co/Offer 7.pdf</bdi>",
+        "<bdi>offers/smith &#38; co/Offer 7.pdf</bdi>",
         "2 of 4 entries",
         ", in this folder and those below<",
     ] {
@@ -479,9 +479,9 @@ async fn a_search_finds_what_lies_in_folders_below_and_says_when_it_left_some_ou
     let nothing = get(&world, "/files/offers/?q=a%26b&order=desc", &cookie).await.text();
     for part in [
         "placeholder=\"Search this folder\"",
-        "value=\"a&amp;b\"",
+        "value=\"a&#38;b\"",
         "Nothing was found.",
-        "<a href=\"/files/?sort=name&amp;order=desc&amp;q=a%26b\">Search in all folders</a>",
+        "<a href=\"/files/?sort=name&#38;order=desc&#38;q=a%26b\">Search in all folders</a>",
         "<a href=\"?sort=name&amp;order=desc\">End the search</a>",
     ] {
         assert!(nothing.contains(part), "{part}: {nothing}");

@@ -3,11 +3,12 @@
 
 use std::borrow::Cow;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine;
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -46,7 +47,7 @@ struct InView(Arc<Mutex<Arc<View>>>);
 
 impl ChangeOwnAccount for InView {
     fn change(&self, change: OwnChange) -> BoxFuture<'_, Result<(), NotWritten>> {
-        let mut latest = self.0.lock().unwrap();
+        let mut latest = self.0.lock();
         let mut view = (**latest).clone();
         let mut object = Object::clone(&view.accounts.get(&change.account).unwrap());
         if object.revision != change.revision {
@@ -134,7 +135,7 @@ impl World {
         let view = Arc::new(Mutex::new(Arc::new(view)));
         let views: ViewSource = {
             let view = view.clone();
-            Arc::new(move || view.lock().unwrap().clone())
+            Arc::new(move || view.lock().clone())
         };
         let (registry, journal, clock) = (Arc::new(Registry::default()), Journal::default(), Clock::system());
         let held = crate::protocols::held::testing::InMemory::new(clock.clone());
@@ -153,8 +154,10 @@ impl World {
         };
         node.authenticator
             .change_accounts_through(Arc::new(InView(view.clone())));
-        let tls: TlsSource = Arc::new(|| Err("no certificate".to_owned()));
-        let service = HttpService::new(name("web"), node, tls).unwrap();
+        let tls: TlsSource = Arc::new(|| Err(crate::listener::tls::TlsConfigError::NoCertificate));
+        let sweeper = Arc::new(crate::protocols::http::Sweeper::default());
+        let service = HttpService::new(name("web"), node, tls, &sweeper).unwrap();
+        tokio::spawn(sweeper.run());
         let any = "127.0.0.1:0".parse().unwrap();
         let listener = Listener::open(any, name("web"), service, Surroundings::alone(journal.clone())).unwrap();
         Self {
@@ -169,7 +172,7 @@ impl World {
 
     /// Another account, with the password and the files of alice.
     pub(super) fn add(&self, account: &str) {
-        let mut latest = self.view.lock().unwrap();
+        let mut latest = self.view.lock();
         let mut view = (**latest).clone();
         view.accounts.insert(name(account), object(account, alice()));
         *latest = Arc::new(view);
@@ -177,7 +180,7 @@ impl World {
 
     /// Changes the account, as an administrator would, and closes what it no longer allows.
     pub(super) fn change_alice(&self, change: impl FnOnce(&mut Account)) {
-        let mut latest = self.view.lock().unwrap();
+        let mut latest = self.view.lock();
         let mut view = (**latest).clone();
         let mut account = view.account("alice").unwrap().spec.clone();
         change(&mut account);
@@ -187,7 +190,7 @@ impl World {
 
     /// Changes the service, as an administrator would.
     pub(super) fn change_service(&self, change: impl FnOnce(&mut Service)) {
-        let mut latest = self.view.lock().unwrap();
+        let mut latest = self.view.lock();
         let mut view = (**latest).clone();
         let mut service = view.services.get("web").unwrap().spec.clone();
         change(&mut service);
@@ -206,7 +209,7 @@ impl World {
             ..Settings::default()
         };
         let settings = object("cluster", settings);
-        let mut latest = self.view.lock().unwrap();
+        let mut latest = self.view.lock();
         let mut view = (**latest).clone();
         view.settings.insert(settings.name.clone(), settings);
         *latest = Arc::new(view);
@@ -223,7 +226,7 @@ impl World {
     }
 
     fn change_storage(&self, change: impl FnOnce(&mut Storage)) {
-        let mut latest = self.view.lock().unwrap();
+        let mut latest = self.view.lock();
         let mut view = (**latest).clone();
         let mut disk = storage(&self.folder);
         change(&mut disk);
@@ -234,7 +237,7 @@ impl World {
     /// Another storage, which alice sees at `/other`.
     pub(super) fn other_storage(&self) -> TempDir {
         let folder = tempfile::tempdir().unwrap();
-        let mut latest = self.view.lock().unwrap();
+        let mut latest = self.view.lock();
         let mut view = (**latest).clone();
         view.storages.insert(name("other"), object("other", storage(&folder)));
         *latest = Arc::new(view);
@@ -264,11 +267,11 @@ impl World {
         remaining.drain(Duration::from_secs(60));
     }
 
-    /// How often this was recorded as done, and how often as refused.
+    /// Returns how often `event` was recorded as successful, and how often as denied or failed.
     pub(super) fn recorded(&self, event: &'static str) -> (u64, u64) {
         let operations = self.journal.tally().counts().operations;
         let count = |outcome| operations.get(&(event, outcome)).copied().unwrap_or_default();
-        (count("done"), count("refused"))
+        (count("success"), count("denied") + count("error"))
     }
 
     /// Waits until this was recorded so often as done, and never as refused: the end of a file is written down once it
