@@ -142,7 +142,10 @@ fn the_table_reads_imports_as_they_are_written() {
         ),
         ["ids", "path"]
     );
-    assert_eq!(read("src/session.rs", "let x = super::access::decide();\n"), ["access"]);
+    assert_eq!(
+        read("src/session/mod.rs", "let x = super::access::decide();\n"),
+        ["access"]
+    );
     assert_eq!(read("src/vfs/mod.rs", "use super::events::Event;\n"), ["events"]);
     assert_eq!(
         read(

@@ -17,19 +17,19 @@ const SVG: &str = "image/svg+xml";
 
 /// Name, type, content.
 const ALL: &[(&str, &str, &str)] = &[
-    ("app.js", JAVASCRIPT, include_str!("assets/app.js")),
-    ("ask.js", JAVASCRIPT, include_str!("assets/ask.js")),
-    ("files.js", JAVASCRIPT, include_str!("assets/files.js")),
-    ("preview.js", JAVASCRIPT, include_str!("assets/preview.js")),
-    ("queue.js", JAVASCRIPT, include_str!("assets/queue.js")),
-    ("rows.js", JAVASCRIPT, include_str!("assets/rows.js")),
-    ("server.js", JAVASCRIPT, include_str!("assets/server.js")),
-    ("uploads.js", JAVASCRIPT, include_str!("assets/uploads.js")),
-    ("style.css", "text/css; charset=utf-8", include_str!("assets/style.css")),
-    ("icon.svg", SVG, include_str!("assets/icon.svg")),
-    ("folder.svg", SVG, include_str!("assets/folder.svg")),
-    ("file.svg", SVG, include_str!("assets/file.svg")),
-    ("link.svg", SVG, include_str!("assets/link.svg")),
+    ("app.js", JAVASCRIPT, include_str!("app.js")),
+    ("ask.js", JAVASCRIPT, include_str!("ask.js")),
+    ("files.js", JAVASCRIPT, include_str!("files.js")),
+    ("preview.js", JAVASCRIPT, include_str!("preview.js")),
+    ("queue.js", JAVASCRIPT, include_str!("queue.js")),
+    ("rows.js", JAVASCRIPT, include_str!("rows.js")),
+    ("server.js", JAVASCRIPT, include_str!("server.js")),
+    ("uploads.js", JAVASCRIPT, include_str!("uploads.js")),
+    ("style.css", "text/css; charset=utf-8", include_str!("style.css")),
+    ("icon.svg", SVG, include_str!("icon.svg")),
+    ("folder.svg", SVG, include_str!("folder.svg")),
+    ("file.svg", SVG, include_str!("file.svg")),
+    ("link.svg", SVG, include_str!("link.svg")),
 ];
 
 /// The mark of all contents together.

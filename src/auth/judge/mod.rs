@@ -231,5 +231,4 @@ impl Scene<'_> {
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
-#[path = "judge_tests.rs"]
 mod tests;

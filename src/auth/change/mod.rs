@@ -225,5 +225,4 @@ fn present_credential(account: &Object<Account>) -> Option<Credential> {
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
-#[path = "change_tests.rs"]
 mod tests;

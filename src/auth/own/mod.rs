@@ -357,5 +357,4 @@ fn hash(secret: &str) -> [u8; 32] {
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
-#[path = "own_tests.rs"]
 mod tests;
