@@ -41,7 +41,7 @@ mod transport;
 pub use identity::Passphrase;
 pub use machine::{Applied, ApplyContext, Change, CodecError, RestoreError, StateMachine, StoredRow, interlaced};
 pub use node::{
-    Cluster, ClusterStatus, InitOptions, JoinOptions, Member, NodeError, NodeId, PeerError, PeerService,
-    PeerServiceError, RefusedJoin, Row, RowsAsk, Standing, StartOptions,
+    Cluster, ClusterStatus, InitOptions, JoinOptions, Member, NodeError, NodeHealth, NodeId, PeerError, PeerService,
+    PeerServiceError, RefusedJoin, Row, RowsAsk, StartOptions,
 };
 pub use outcome::{Committed, ProposeError, ReadError, RequestId};

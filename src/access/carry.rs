@@ -44,7 +44,7 @@ impl Access {
     }
 
     /// Whether a file of the name of `path` may be uploaded, downloaded or renamed to; else why not, as a clause.
-    pub fn may_carry(&self, service: &Name, path: &VirtualPath) -> Result<(), FileFilterError> {
+    pub fn check_file_filters(&self, service: &Name, path: &VirtualPath) -> Result<(), FileFilterError> {
         let Some(name) = path.file_name() else { return Ok(()) };
         // Asked only where there are patterns.
         let any_case = LazyCell::new(|| {

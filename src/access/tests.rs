@@ -304,7 +304,11 @@ fn limits_of_the_account_and_of_the_service_both_hold() {
         spec.restrictions = service.clone();
         view.services.insert(name("sftp"), object("sftp", spec));
         let access = access(&Arc::new(view), "alice");
-        assert_eq!(access.may_carry(&name("sftp"), &path(at)).is_ok(), taken, "{at}");
+        assert_eq!(
+            access.check_file_filters(&name("sftp"), &path(at)).is_ok(),
+            taken,
+            "{at}"
+        );
         let max = [account.max_upload_size, service.max_upload_size]
             .into_iter()
             .flatten()
@@ -400,7 +404,10 @@ fn on_a_storage_that_ignores_case_every_spelling_has_the_same_rights() {
         for (access, others) in [(&ignoring, false), (&ordinary, true)] {
             assert_eq!(may_move_folder(access, &path("/A/B"), &path("/c")), others);
             assert!(may_move_folder(access, &path("/A/C"), &path("/c")));
-            assert_eq!(access.may_carry(&name("sftp"), &path("/x.\u{e4}")).is_ok(), others);
+            assert_eq!(
+                access.check_file_filters(&name("sftp"), &path("/x.\u{e4}")).is_ok(),
+                others
+            );
             let mut scoped = access.clone();
             let folder = path("/in");
             scoped.scope = Some(TokenScope {

@@ -26,7 +26,7 @@ use crate::ids::Name;
 
 /// Names a request and what was asked by it, so that a repetition is recognised.
 #[derive(Debug, Clone, Copy)]
-pub struct Asked {
+pub struct RequestFingerprint {
     /// The request's id.
     pub id: RequestId,
     /// The id that the caller knows it by.
@@ -35,7 +35,7 @@ pub struct Asked {
     pub body_hash: [u8; 32],
 }
 
-impl Asked {
+impl RequestFingerprint {
     /// The request `id` of `caller`; `parts` are method, path, preconditions and body.
     ///
     /// The hash is replicated, so that of a body that may hold a password is a slow one, as the password's own:
@@ -97,7 +97,7 @@ pub struct Change {
     /// What is to change.
     pub transaction: Transaction,
     /// Names the request.
-    pub request: Asked,
+    pub request: RequestFingerprint,
     /// Wait until every member has enforced it.
     pub wait: Option<Duration>,
     /// Secrets that were made for it and are shown once.
@@ -121,7 +121,7 @@ pub async fn make(
     api: &Arc<AdminApi>,
     caller: &Caller,
     transaction: Transaction,
-    request: Asked,
+    request: RequestFingerprint,
 ) -> Result<u64, Problem> {
     propose(api, caller, transaction, request, false).await
 }
@@ -243,7 +243,7 @@ async fn propose(
     api: &Arc<AdminApi>,
     caller: &Caller,
     transaction: Transaction,
-    request: Asked,
+    request: RequestFingerprint,
     again: bool,
 ) -> Result<u64, Problem> {
     harmless(api, caller, &transaction).map_err(|problem| problem.with("request", request.named.to_string()))?;

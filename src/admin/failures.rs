@@ -13,7 +13,7 @@ use tokio::sync::Semaphore;
 
 use super::limits;
 use crate::clock::UnixMillis;
-use crate::listener::Flood;
+use crate::listener::LogLimiter;
 
 /// The failures that are remembered.
 pub struct Failures {
@@ -21,7 +21,7 @@ pub struct Failures {
     /// Places for those whose refusal waits.
     pub(super) delayed: Arc<Semaphore>,
     /// Which of them are recorded.
-    pub flood: Flood,
+    pub flood: LogLimiter,
 }
 
 impl Default for Failures {
@@ -29,7 +29,7 @@ impl Default for Failures {
         Self {
             by_address: Mutex::default(),
             delayed: Arc::new(Semaphore::new(limits::FAILURES_DELAYED_MAX)),
-            flood: Flood::default(),
+            flood: LogLimiter::default(),
         }
     }
 }

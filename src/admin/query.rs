@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::caller::Caller;
-use super::change::Asked;
+use super::change::RequestFingerprint;
 use super::problem::{Problem, ProblemKind};
 use super::{AdminApi, border, limits};
 use crate::catalog::View;
@@ -212,7 +212,7 @@ pub struct Posted {
     /// What is asked for.
     pub body: Value,
     /// Its request id, and what makes a repetition of it one.
-    pub request: Asked,
+    pub request: RequestFingerprint,
 }
 
 impl FromRequest<Arc<AdminApi>> for Write {
@@ -254,7 +254,7 @@ pub async fn asked(
     what: &str,
     headers: &HeaderMap,
     body: &[u8],
-) -> Result<Asked, Problem> {
+) -> Result<RequestFingerprint, Problem> {
     let precondition = |name| {
         headers
             .get(name)
@@ -266,7 +266,7 @@ pub async fn asked(
         precondition(header::IF_NONE_MATCH),
         body,
     ];
-    Asked::new(api, request_id(headers)?, caller, &parts).await
+    RequestFingerprint::new(api, request_id(headers)?, caller, &parts).await
 }
 
 fn parse_request_id(text: &str) -> Option<RequestId> {

@@ -15,8 +15,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::caller::Origin;
 use super::{connection, limits};
-use crate::listener::ServeError;
-use crate::listener::{Accepted, PermitLimits, Security, Serve, Serving, Terms, TlsSource};
+use crate::listener::{Accepted, AdmissionPolicy, PermitLimits, Security, Serve, ServeError, Serving, TlsSource};
 
 /// The admin API as a service of the common accept loop; its terms are this node's own.
 pub struct AdminService {
@@ -37,8 +36,8 @@ impl AdminService {
 }
 
 impl Serve for AdminService {
-    fn terms(&self) -> Result<Terms, ServeError> {
-        Ok(Terms {
+    fn terms(&self) -> Result<AdmissionPolicy, ServeError> {
+        Ok(AdmissionPolicy {
             unauthenticated: limits::CONNECTIONS,
             connections: PermitLimits { all: 0, per_address: 0 },
             proxy_networks: self.proxy_networks.clone(),

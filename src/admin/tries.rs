@@ -10,14 +10,14 @@ use serde_json::{Map, Value};
 
 use super::AdminApi;
 use super::caller::Caller;
-use super::change::{self, Asked, Change, NewSecret};
+use super::change::{self, Change, NewSecret, RequestFingerprint};
 use super::problem::{Problem, ProblemKind};
 use super::routes::object::{Wanted, at_once};
 use crate::catalog::{Expected, ObjectKey, Transaction};
 
 /// What a request has left of its tries.
 pub struct Tries {
-    request: Asked,
+    request: RequestFingerprint,
     wait: Option<Duration>,
     made: u32,
     /// One, where the caller named the revision that is to be changed.
@@ -26,7 +26,7 @@ pub struct Tries {
 
 impl Tries {
     /// At most `max` for a request that expects `precondition`, and one if that names a revision.
-    pub fn new(request: Asked, wait: Option<Duration>, precondition: Option<Expected>, max: u32) -> Self {
+    pub fn new(request: RequestFingerprint, wait: Option<Duration>, precondition: Option<Expected>, max: u32) -> Self {
         let free = matches!(precondition, None | Some(Expected::Present));
         Self {
             request,

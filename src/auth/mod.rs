@@ -37,24 +37,24 @@ use crate::session::{Credential, Principal};
 
 pub use bans::{Bans, LatestBans};
 pub use certificates::SshSignatureError;
-pub use change::{Beside, ChangeOwnAccount, NotChanged, NotWritten, OwnChange, Proven};
+pub use change::{Beside, ChangeOwnAccount, NotChanged, NotWritten, OwnChange, PasswordOutcome};
 pub use host_identity::{HostIdentity, host_certificate_end, parse_host_certificate};
 pub use hours::HoursError;
-pub use judge::{judge, judge_among};
+pub use judge::{judge_among, revalidate_session};
 pub use keys::{generate_host_key, parse_public_key, parse_users_key};
-pub use own::{NewKey, NewToken, NotOwn};
+pub use own::{NewKey, NewToken, SelfServiceError};
 pub use password::hash_password;
 pub use proofs::{Joined, Missing};
 
 use pool::{Answer, Pool};
 use table::Table;
-use throttle::{Alone, KeptOut, Leader, Proof, Throttle};
+use throttle::{Alone, Leader, Lockout, Proof, Throttle};
 use verified::Verified;
 
 /// The reason for a failed authentication. It is logged, but never sent to the client.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
-pub enum Refused {
+pub enum AuthError {
     #[error("too many verifications wait; the try was not looked at")]
     Busy,
     #[error("{0}")]
@@ -264,16 +264,16 @@ impl Authenticator {
     }
 
     /// Refused where this node has not heard of a confirmed leader for too long. Every way in asks.
-    pub fn fresh(&self) -> Result<(), Refused> {
+    pub fn fresh(&self) -> Result<(), AuthError> {
         let Some(confirmed) = self.inner.confirmed.get() else {
             return Ok(());
         };
         #[cfg(feature = "planted")]
         if crate::planted::is(crate::planted::Bug::LoginAsksTheLeader) && confirmed() > Duration::from_millis(500) {
-            return Err(Refused::Stale("no leader answers".to_owned()));
+            return Err(AuthError::Stale("no leader answers".to_owned()));
         }
         match (self.inner.views)().stale(|| confirmed()) {
-            Some(reason) => Err(Refused::Stale(reason)),
+            Some(reason) => Err(AuthError::Stale(reason)),
             None => Ok(()),
         }
     }
@@ -291,10 +291,10 @@ impl Authenticator {
         password: Zeroizing<String>,
         service: &Name,
         from: IpAddr,
-    ) -> Result<Principal, Refused> {
+    ) -> Result<Principal, AuthError> {
         match self.prove_password(claimed, password, service, from).await? {
-            Proven::SignedIn(principal) => Ok(principal),
-            Proven::MustChange { reason, .. } => Err(Refused::MustChangePassword(reason)),
+            PasswordOutcome::SignedIn(principal) => Ok(principal),
+            PasswordOutcome::MustChange { reason, .. } => Err(AuthError::MustChangePassword(reason)),
         }
     }
 
@@ -306,9 +306,9 @@ impl Authenticator {
         password: Zeroizing<String>,
         service: &Name,
         from: IpAddr,
-    ) -> Result<Proven, Refused> {
-        if let Some(KeptOut::AtOnce(reason)) = self.inner.throttle.keeps_out(claimed, from, Proof::Password) {
-            return Err(Refused::Throttled(reason));
+    ) -> Result<PasswordOutcome, AuthError> {
+        if let Some(Lockout::AtOnce(reason)) = self.inner.throttle.keeps_out(claimed, from, Proof::Password) {
+            return Err(AuthError::Throttled(reason));
         }
         let delay = self.delay(claimed, from);
         if !delay.is_zero() {
@@ -319,7 +319,7 @@ impl Authenticator {
         let (judge, claimed, service) = (self.clone(), claimed.to_owned(), service.clone());
         let judging = tokio::spawn(async move { judge.judge_password(&claimed, password, &service, from).await });
         let judged = judging.await;
-        judged.unwrap_or_else(|_| Err(Refused::VerificationFailed))
+        judged.unwrap_or_else(|_| Err(AuthError::VerificationFailed))
     }
 
     /// Looks at a password that has waited for its turn, and counts what comes of it.
@@ -329,18 +329,18 @@ impl Authenticator {
         password: Zeroizing<String>,
         service: &Name,
         from: IpAddr,
-    ) -> Result<Proven, Refused> {
+    ) -> Result<PasswordOutcome, AuthError> {
         let throttle = &self.inner.throttle;
         let checked = self.check_password(claimed, password, service, from).await;
         // Asked again: much may have failed elsewhere while this try waited.
         let result = match throttle.keeps_out(claimed, from, Proof::Password) {
-            Some(KeptOut::AtOnce(reason) | KeptOut::AfterTheProof(reason)) => Err(Refused::Throttled(reason)),
+            Some(Lockout::AtOnce(reason) | Lockout::AfterTheProof(reason)) => Err(AuthError::Throttled(reason)),
             None => checked,
         };
         match &result {
             Ok(_) => throttle.held(claimed, from),
             // What this node could not judge, or may not for now, is no guess.
-            Err(refused) if matches!(refused, Refused::Busy) || self.fresh().is_err() => {}
+            Err(refused) if matches!(refused, AuthError::Busy) || self.fresh().is_err() => {}
             Err(_) => throttle.failed(claimed, from).await,
         }
         result
@@ -352,7 +352,7 @@ impl Authenticator {
         password: Zeroizing<String>,
         service: &Name,
         from: IpAddr,
-    ) -> Result<Proven, Refused> {
+    ) -> Result<PasswordOutcome, AuthError> {
         let inner = &self.inner;
         let too_long = password.len() > limits::PASSWORD_BYTES_MAX;
         let stored = stored_hash(&(inner.views)(), claimed);
@@ -370,26 +370,26 @@ impl Authenticator {
                 Answer::Matches => true,
                 Answer::Differs => false,
                 Answer::Busy => {
-                    return Err(Refused::Busy);
+                    return Err(AuthError::Busy);
                 }
             }
         };
         let view = (inner.views)();
-        let account = view.account(claimed).ok_or(Refused::UnknownAccount)?;
+        let account = view.account(claimed).ok_or(AuthError::UnknownAccount)?;
         if stored.is_none() {
-            return Err(Refused::NoPassword);
+            return Err(AuthError::NoPassword);
         }
         if stored_hash(&view, claimed) != stored {
-            return Err(Refused::PasswordChangedDuringLogin);
+            return Err(AuthError::PasswordChangedDuringLogin);
         }
         if too_long || !matches {
-            return Err(Refused::WrongPassword);
+            return Err(AuthError::WrongPassword);
         }
         let scene = self.scene(&view, service, from);
         self.fresh()?;
         scene.may_sign_in(&account)?;
         if account.spec.required_auth == RequiredAuth::Key {
-            return Err(Refused::PasswordNotAllowed);
+            return Err(AuthError::PasswordNotAllowed);
         }
         inner.verified.insert(claimed, &hash, &password, Instant::now());
         let principal = Principal {
@@ -399,8 +399,8 @@ impl Authenticator {
             },
         };
         Ok(match rules::must_change(&view, &account, scene.now) {
-            None => Proven::SignedIn(principal),
-            Some(reason) => Proven::MustChange { principal, reason },
+            None => PasswordOutcome::SignedIn(principal),
+            Some(reason) => PasswordOutcome::MustChange { principal, reason },
         })
     }
 

@@ -7,9 +7,9 @@ use std::net::IpAddr;
 
 use russh::keys::{Certificate, PublicKey};
 
-use super::judge::{self, Scene};
-use super::throttle::{KeptOut, Proof};
-use super::{Authenticator, Refused, certificates, keys};
+use super::judge::{self, AuthContext};
+use super::throttle::{Lockout, Proof};
+use super::{AuthError, Authenticator, certificates, keys};
 use crate::catalog::{RequiredAuth, View};
 use crate::ids::Name;
 use crate::session::{CertifiedKey, CloseReason, Credential, Principal, Session};
@@ -35,7 +35,7 @@ pub enum Missing {
 impl Authenticator {
     /// Whether this public key lets the claimed account in through `service`. The caller has verified, or will verify,
     /// the signature: for an offer without a signature a principal means only that signing is worth while.
-    pub fn key(&self, claimed: &str, key: &PublicKey, service: &Name, from: IpAddr) -> Result<Principal, Refused> {
+    pub fn key(&self, claimed: &str, key: &PublicKey, service: &Name, from: IpAddr) -> Result<Principal, AuthError> {
         self.keeps_out(claimed, from)?;
         let view = (self.inner.views)();
         let scene = self.scene(&view, service, from);
@@ -55,13 +55,13 @@ impl Authenticator {
         certificate: &Certificate,
         service: &Name,
         from: IpAddr,
-    ) -> Result<Principal, Refused> {
+    ) -> Result<Principal, AuthError> {
         self.keeps_out(claimed, from)?;
         let certified: CertifiedKey = certificates::read(certificate)?;
         let view = (self.inner.views)();
         // Connections outlive their service for a moment, and then nothing says whose authority counts.
         if !view.services.contains_key(service) {
-            return Err(Refused::ServiceRemoved);
+            return Err(AuthError::ServiceRemoved);
         }
         let scene = self.scene(&view, service, from);
         self.fresh()?;
@@ -83,17 +83,17 @@ impl Authenticator {
         new: Principal,
         service: &Name,
         from: IpAddr,
-    ) -> Result<Joined, Refused> {
+    ) -> Result<Joined, AuthError> {
         let view = (self.inner.views)();
         let scene = self.scene(&view, service, from);
-        let account = view.account(new.account.as_str()).ok_or(Refused::UnknownAccount)?;
+        let account = view.account(new.account.as_str()).ok_or(AuthError::UnknownAccount)?;
         let credential = match before {
             None => new.credential,
             Some(before) if before.account != new.account => {
-                return Err(Refused::AccountMismatch);
+                return Err(AuthError::AccountMismatch);
             }
             Some(before) if before.credential.has_password() == new.credential.has_password() => {
-                return Err(Refused::RepeatedMethod);
+                return Err(AuthError::RepeatedMethod);
             }
             Some(before) => Credential::Both(Box::new((before.credential.clone(), new.credential))),
         };
@@ -118,7 +118,7 @@ impl Authenticator {
         }
     }
 
-    /// [`judge`](super::judge) for a session that begins, without looking through all bans each time.
+    /// [`revalidate_session`](super::revalidate_session) for a session that begins, without looking through all bans each time.
     pub fn judge_new(&self, session: &Session, node: &str) -> Result<(), CloseReason> {
         #[cfg(feature = "planted")]
         if crate::planted::is(crate::planted::Bug::LetDisabledIn) {
@@ -129,15 +129,15 @@ impl Authenticator {
         judge::judge_among(&bans, &view, session, node, self.inner.clock.now())
     }
 
-    pub(super) fn keeps_out(&self, claimed: &str, from: IpAddr) -> Result<(), Refused> {
+    pub(super) fn keeps_out(&self, claimed: &str, from: IpAddr) -> Result<(), AuthError> {
         match self.inner.throttle.keeps_out(claimed, from, Proof::Key) {
-            Some(KeptOut::AtOnce(reason) | KeptOut::AfterTheProof(reason)) => Err(Refused::Throttled(reason)),
+            Some(Lockout::AtOnce(reason) | Lockout::AfterTheProof(reason)) => Err(AuthError::Throttled(reason)),
             None => Ok(()),
         }
     }
 
-    pub(super) fn scene<'a>(&self, view: &'a View, service: &'a Name, from: IpAddr) -> Scene<'a> {
-        Scene {
+    pub(super) fn scene<'a>(&self, view: &'a View, service: &'a Name, from: IpAddr) -> AuthContext<'a> {
+        AuthContext {
             view,
             service,
             from,
@@ -146,10 +146,10 @@ impl Authenticator {
     }
 }
 
-pub(super) fn admitted(scene: &Scene<'_>, claimed: &str, credential: Credential) -> Result<Principal, Refused> {
-    let account = scene.view.account(claimed).ok_or(Refused::UnknownAccount)?;
+pub(super) fn admitted(scene: &AuthContext<'_>, claimed: &str, credential: Credential) -> Result<Principal, AuthError> {
+    let account = scene.view.account(claimed).ok_or(AuthError::UnknownAccount)?;
     if account.spec.required_auth == RequiredAuth::Password {
-        return Err(Refused::KeyNotAllowed);
+        return Err(AuthError::KeyNotAllowed);
     }
     scene.credential_holds(&account.name, &account.spec, &credential)?;
     scene.may_sign_in(&account)?;

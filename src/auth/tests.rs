@@ -357,7 +357,7 @@ mod judging {
             changed_at: NOW,
         };
         view.services.insert(service.name.clone(), Arc::new(service));
-        judge(&view, registered.session(), "node-1", NOW).map_err(|reason| match reason {
+        revalidate_session(&view, registered.session(), "node-1", NOW).map_err(|reason| match reason {
             CloseReason::Revoked(what) => what,
             other => panic!("{other:?}"),
         })

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use super::files::{begin, create, files, first_number, sync_folder};
 use super::metrics::Metrics;
 use super::stamp::Stamp;
-use super::tally::Tally;
+use super::tally::Counters;
 use super::{Event, limits, line};
 use crate::clock::{Clock, UnixMillis};
 
@@ -42,7 +42,7 @@ struct Inner {
     /// How each line begins, up to its number; empty: nothing is written.
     head: String,
     stamp: Stamp,
-    tally: Tally,
+    tally: Counters,
     open: Mutex<Option<Open>>,
     /// Held during a sync, so that nobody takes for synced what another one has only begun with.
     syncing: Mutex<()>,
@@ -71,7 +71,7 @@ impl Journal {
         Self::open_with_metrics(folder, node, clock, &Metrics::default())
     }
 
-    /// Like [`Journal::open`], and registers the journal's [`Tally`] in `metrics`.
+    /// Like [`Journal::open`], and registers the journal's [`Counters`] in `metrics`.
     pub fn open_with_metrics(folder: &Path, node: &str, clock: Clock, metrics: &Metrics) -> Result<Self, JournalError> {
         let fail = |source| JournalError {
             path: folder.to_owned(),
@@ -101,7 +101,7 @@ impl Journal {
             node: node.to_owned(),
             head: head(node),
             stamp: Stamp::default(),
-            tally: Tally::new(metrics),
+            tally: Counters::new(metrics),
             open: Mutex::new(Some(open)),
             syncing: Mutex::default(),
             stopping: AtomicBool::new(false),
@@ -162,7 +162,7 @@ impl Journal {
     }
 
     /// Everything that was counted.
-    pub fn tally(&self) -> &Tally {
+    pub fn tally(&self) -> &Counters {
         &self.inner.tally
     }
 

@@ -15,7 +15,7 @@ use std::net::SocketAddr;
 use serde::Serialize;
 
 pub use journal::{Journal, JournalError};
-pub use tally::Tally;
+pub use tally::Counters;
 
 use crate::clock::UnixMillis;
 use crate::ids::{Name, SessionId};

@@ -17,7 +17,7 @@ const TRANSFERS: [&str; 5] = [
 
 /// Counters and histograms of a node's activity since it started.
 #[derive(Debug)]
-pub struct Tally {
+pub struct Counters {
     logins: CounterVec<2>,
     operations: CounterVec<2>,
     transfer_duration: HistogramVec<1>,
@@ -30,14 +30,14 @@ pub struct Tally {
     journal_failures: Counter,
 }
 
-impl Default for Tally {
+impl Default for Counters {
     /// Counts without exporting.
     fn default() -> Self {
         Self::new(&Metrics::default())
     }
 }
 
-impl Tally {
+impl Counters {
     pub(super) fn new(metrics: &Metrics) -> Self {
         let bytes = metrics.counter_vec(
             "argosy_transferred_bytes_total",
@@ -144,7 +144,7 @@ impl Tally {
     }
 }
 
-/// A snapshot of a [`Tally`] for tests.
+/// A snapshot of a [`Counters`] for tests.
 #[cfg(test)]
 #[derive(Debug)]
 pub struct Counts {

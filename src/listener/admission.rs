@@ -19,7 +19,7 @@ use super::permit::{Counted, Permit, Permits};
 use super::proxy::Claim;
 use super::refusal::{Refusal, Register};
 use super::stream::{Security, Stream, Unsecured, is_strangers_header};
-use super::{Accepted, Banned, Serve, Terms, header};
+use super::{Accepted, AdmissionPolicy, Banned, Serve, header};
 
 /// What all connections of a listener share.
 pub(super) struct Admission {
@@ -92,7 +92,7 @@ impl Admission {
         });
     }
 
-    async fn serve_behind_balancer(self: Arc<Self>, mut arrival: Arrival, (permit, terms): (Permit, Terms)) {
+    async fn serve_behind_balancer(self: Arc<Self>, mut arrival: Arrival, (permit, terms): (Permit, AdmissionPolicy)) {
         let until = arrival.at + HEADER_DEADLINE;
         let read = header::read(&mut arrival.socket, until).await;
         let (claim, early) = match read {
@@ -115,7 +115,7 @@ impl Admission {
     }
 
     /// Whether `peer` may come in: by its address, then by how many are here.
-    fn admit(&self, peer: SocketAddr, mut permit: Permit, terms: &Terms) -> Result<Admitted, Refusal> {
+    fn admit(&self, peer: SocketAddr, mut permit: Permit, terms: &AdmissionPolicy) -> Result<Admitted, Refusal> {
         let address = peer.ip();
         if !terms.sources.is_empty() && !contains(&terms.sources, address) {
             return Err(Refusal::Source(address));

@@ -38,7 +38,7 @@ pub use admission::contains;
 pub use drain::Drain;
 pub use header::read_proxy_header;
 pub use permit::{Over, Permit, PermitLimits, Permits, network_of};
-pub use refusal::{Counts, Flood, Refusal};
+pub use refusal::{Counts, LogLimiter, Refusal};
 pub use stream::{ReadBeyond, Security, Stream, Unsecured, is_strangers_header};
 pub use tls::TlsSource;
 
@@ -76,7 +76,7 @@ pub struct Accepted {
 
 /// What a service demands of connections.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Terms {
+pub struct AdmissionPolicy {
     /// The most connections that have not signed in.
     pub unauthenticated: PermitLimits,
     /// The most connections, signed in or not; 0: as many as come.
@@ -93,7 +93,7 @@ pub type Serving = Pin<Box<dyn Future<Output = ()> + Send>>;
 /// A protocol, seen from the accept loop.
 pub trait Serve: Send + Sync + 'static {
     /// The terms for the next connection, read at each accept; `Err` says why none is taken at all.
-    fn terms(&self) -> Result<Terms, ServeError>;
+    fn terms(&self) -> Result<AdmissionPolicy, ServeError>;
 
     /// How connections are secured before the protocol begins, read for each one; `Err` says why they cannot be.
     fn security(&self) -> Result<Security, ServeError> {
@@ -109,7 +109,7 @@ pub type Banned = Arc<dyn Fn(IpAddr) -> Option<String> + Send + Sync>;
 
 /// What a listener needs of the node.
 #[derive(Clone)]
-pub struct Surroundings {
+pub struct ListenerContext {
     /// Where refused connections are told.
     pub journal: Journal,
     /// Where connections are counted; one for all listeners of a node.
@@ -118,7 +118,7 @@ pub struct Surroundings {
     pub banned: Banned,
 }
 
-impl Surroundings {
+impl ListenerContext {
     /// Where nobody is banned and nothing is counted by anybody else.
     pub fn alone(journal: Journal) -> Self {
         Self {
@@ -178,7 +178,7 @@ impl Listener {
         address: SocketAddr,
         service: Name,
         serve: Arc<dyn Serve>,
-        surroundings: Surroundings,
+        surroundings: ListenerContext,
     ) -> io::Result<Self> {
         let socket = if address.is_ipv4() {
             TcpSocket::new_v4()?
@@ -191,7 +191,7 @@ impl Listener {
         let listener = socket.listen(limits::BACKLOG)?;
         let address = listener.local_addr()?;
         let (permits, connections) = (Arc::new(Permits::default()), Arc::new(Connections::new()));
-        let Surroundings {
+        let ListenerContext {
             journal,
             counts,
             banned,

@@ -106,7 +106,7 @@ pub(super) struct Register {
     service: Name,
     journal: Journal,
     counts: Arc<Counts>,
-    flood: Flood,
+    flood: LogLimiter,
     /// Places for clients that got no TLS and read why.
     pub(super) readers: Arc<Semaphore>,
 }
@@ -115,7 +115,7 @@ pub(super) struct Register {
 /// next one that is tells how many were not. Of a flood that goes on one each second is, or it would push out of the
 /// journal all that came before it.
 #[derive(Debug, Default)]
-pub struct Flood(Mutex<Told>);
+pub struct LogLimiter(Mutex<Told>);
 
 /// How much of this second was told.
 #[derive(Debug, Default)]
@@ -133,7 +133,7 @@ impl Register {
             service,
             journal,
             counts,
-            flood: Flood::default(),
+            flood: LogLimiter::default(),
             readers: Arc::new(Semaphore::new(REFUSED_MAX)),
         }
     }
@@ -161,7 +161,7 @@ impl Register {
     }
 }
 
-impl Flood {
+impl LogLimiter {
     /// Of nothing yet.
     pub const fn new() -> Self {
         Self(Mutex::new(Told {
@@ -245,7 +245,7 @@ mod tests {
 
     #[test]
     fn a_flood_that_goes_on_leaves_the_journal_room_for_what_came_before_it() {
-        let (flood, start, hours) = (Flood::default(), Instant::now(), 6 * 3600);
+        let (flood, start, hours) = (LogLimiter::default(), Instant::now(), 6 * 3600);
         let of_second = |second: u64| {
             let now = start + Duration::from_secs(second);
             (0..=REFUSALS_RECORDED_PER_SECOND)
@@ -265,7 +265,7 @@ mod tests {
     fn strangers_who_connect_without_end_do_not_push_out_the_journal() {
         let folder = tempfile::tempdir().unwrap();
         let journal = Journal::open(folder.path(), "n", crate::clock::Clock::system()).unwrap();
-        let (flood, service) = (Flood::default(), Name::parse("sftp").unwrap());
+        let (flood, service) = (LogLimiter::default(), Name::parse("sftp").unwrap());
         for _ in 0..1_000 {
             flood.tell(&journal, &service, "192.0.2.1:5".parse().unwrap(), "no SSH handshake");
         }

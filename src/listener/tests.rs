@@ -6,12 +6,12 @@ use super::*;
 
 /// Tells each client who it is and where it came in, then echoes; panics on `!`, and answers `?` with [`asked_after`].
 struct Echo {
-    terms: Mutex<Terms>,
+    terms: Mutex<AdmissionPolicy>,
     security: Security,
 }
 
 impl Serve for Echo {
-    fn terms(&self) -> Result<Terms, ServeError> {
+    fn terms(&self) -> Result<AdmissionPolicy, ServeError> {
         Ok(self.terms.lock().clone())
     }
 
@@ -63,8 +63,8 @@ fn asked_after(stream: &Stream) -> u8 {
     }
 }
 
-fn terms() -> Terms {
-    Terms {
+fn terms() -> AdmissionPolicy {
+    AdmissionPolicy {
         unauthenticated: PermitLimits {
             all: 100,
             per_address: 2,
@@ -86,14 +86,14 @@ fn name() -> Name {
 }
 
 impl World {
-    fn new(terms: Terms) -> Self {
+    fn new(terms: AdmissionPolicy) -> Self {
         Self::secured(terms, Security::Plain)
     }
 
-    fn secured(terms: Terms, security: Security) -> Self {
+    fn secured(terms: AdmissionPolicy, security: Security) -> Self {
         let banned = Arc::new(Mutex::new(None));
         let counts = Arc::new(Counts::default());
-        let surroundings = Surroundings {
+        let surroundings = ListenerContext {
             journal: Journal::default(),
             counts: counts.clone(),
             banned: {
@@ -196,7 +196,7 @@ async fn a_panic_ends_one_connection_only() {
 
 #[tokio::test]
 async fn connections_over_a_limit_are_closed_and_counted_by_reason() {
-    let many = |all, per_address| Terms {
+    let many = |all, per_address| AdmissionPolicy {
         connections: PermitLimits { all, per_address },
         ..terms()
     };
@@ -228,7 +228,7 @@ async fn a_banned_or_foreign_address_is_closed_at_once() {
     assert_eq!(line(&mut world.connect().await).await, None);
     *world.banned.lock() = None;
     assert!(line(&mut world.connect().await).await.is_some());
-    let foreign = World::new(Terms {
+    let foreign = World::new(AdmissionPolicy {
         sources: nets("10.0.0.0/8"),
         ..terms()
     });
@@ -236,8 +236,8 @@ async fn a_banned_or_foreign_address_is_closed_at_once() {
     assert_eq!((world.refused("banned"), foreign.refused("source")), (1, 1));
 }
 
-fn behind_balancer() -> Terms {
-    Terms {
+fn behind_balancer() -> AdmissionPolicy {
+    AdmissionPolicy {
         proxy_networks: nets("127.0.0.0/8"),
         sources: nets("192.0.2.0/24"),
         ..terms()
@@ -314,7 +314,7 @@ async fn a_header_from_a_stranger_and_a_missing_one_from_a_balancer_end_the_conn
 
 #[tokio::test]
 async fn a_silent_balancer_holds_a_permit_only_while_its_header_is_awaited() {
-    let few = Terms {
+    let few = AdmissionPolicy {
         unauthenticated: PermitLimits { all: 1, per_address: 1 },
         ..behind_balancer()
     };
@@ -381,7 +381,7 @@ async fn tls_begins_after_the_header_and_only_then_the_protocol() {
 #[tokio::test]
 async fn who_got_no_tls_and_stays_keeps_nobody_out() {
     let (_, config) = certificate();
-    let only_one = Terms {
+    let only_one = AdmissionPolicy {
         connections: PermitLimits { all: 1, per_address: 1 },
         ..terms()
     };

@@ -17,19 +17,19 @@ use crate::catalog::Catalog;
 use crate::config::NodeConfig;
 use crate::ids::Name;
 use crate::listener::tls::TlsConfigError;
-use crate::listener::{Listener, Surroundings, TlsSource};
+use crate::listener::{Listener, ListenerContext, TlsSource};
 
 /// Binds both; serves until `stop` turns true.
 pub fn open(
     admin: &Arc<AdminApi>,
     cluster: &Cluster<Catalog>,
     config: &NodeConfig,
-    surroundings: Surroundings,
+    surroundings: ListenerContext,
     supervisor: &Supervisor,
     stop: &watch::Receiver<bool>,
 ) -> Result<Vec<JoinHandle<()>>, StartError> {
     let socket = serve::bind_socket(&config.admin_socket()).map_err(StartError::AdminSocket)?;
-    let surroundings = Surroundings {
+    let surroundings = ListenerContext {
         // The admin API asks by itself, where a token is needed: a banned balancer still learns how the node is.
         banned: Arc::new(|_| None),
         ..surroundings

@@ -8,8 +8,7 @@ use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use argosy_cluster::PeerServiceError;
-use argosy_cluster::{Cluster, NodeId, PeerService, RefusedJoin, RequestId};
+use argosy_cluster::{Cluster, NodeId, PeerService, PeerServiceError, RefusedJoin, RequestId};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
@@ -25,7 +24,7 @@ use crate::clock::{Clock, UnixMillis};
 use crate::events::metrics::Samples;
 use crate::events::{Event, Journal};
 use crate::ids::Name;
-use crate::listener::Flood;
+use crate::listener::LogLimiter;
 use crate::session::places::LeaderError;
 
 /// A failure of a catalog change that the node proposes itself.
@@ -54,14 +53,14 @@ pub enum NotLeadingError {
 const LOGIN_FAILED: &str = "login-failed";
 
 /// This node's side of the shared count: it asks the leader, and answers when it leads.
-pub struct Desk {
+pub struct BanCoordinator {
     cluster: OnceLock<Cluster<Catalog>>,
     ledger: Ledger,
     clock: Clock,
     node: String,
 }
 
-impl Desk {
+impl BanCoordinator {
     /// Nobody is asked before [`open`](Self::open).
     pub fn new(clock: Clock, node: String) -> Arc<Self> {
         Arc::new(Self {
@@ -134,23 +133,23 @@ impl Desk {
 /// What nodes ask of this one: the admin API's questions, and the shared counts.
 pub struct NodePeers {
     admin: Arc<Peers>,
-    desk: Arc<Desk>,
+    desk: Arc<BanCoordinator>,
     journal: Journal,
     /// This machine's, which the others compare with theirs.
     machine: Clock,
     /// Which of the machines that were not let in the journal is told of: any stranger may ask, as often as it likes.
-    refused: Flood,
+    refused: LogLimiter,
 }
 
 impl NodePeers {
     /// Answers from them; tells the journal of machines that were not let in.
-    pub fn new(admin: Arc<Peers>, desk: Arc<Desk>, journal: Journal, machine: Clock) -> Arc<Self> {
+    pub fn new(admin: Arc<Peers>, desk: Arc<BanCoordinator>, journal: Journal, machine: Clock) -> Arc<Self> {
         Arc::new(Self {
             admin,
             desk,
             journal,
             machine,
-            refused: Flood::default(),
+            refused: LogLimiter::default(),
         })
     }
 }
@@ -193,7 +192,7 @@ impl PeerService for NodePeers {
 }
 
 /// The desk as the authenticator knows it.
-pub struct DeskLeader(pub Arc<Desk>);
+pub struct DeskLeader(pub Arc<BanCoordinator>);
 
 impl Leader for DeskLeader {
     fn standing(&self) -> Standing {
@@ -335,7 +334,7 @@ mod tests {
         let admin = Peers::new(Arc::default(), Arc::new(EnforcementReport::default));
         let peers = NodePeers::new(
             admin,
-            Desk::new(Clock::system(), "n".to_owned()),
+            BanCoordinator::new(Clock::system(), "n".to_owned()),
             journal,
             Clock::system(),
         );

@@ -21,7 +21,7 @@ use crate::ids::Name;
 use crate::protocols::held::{EndedWebSessions, Locks, NotLocked};
 
 /// The way from a client's wish into what the cluster holds.
-pub struct Holdings {
+pub struct LockService {
     /// Where changes are proposed.
     pub cluster: Cluster<Catalog>,
     /// What is held, as far as this node knows.
@@ -29,16 +29,16 @@ pub struct Holdings {
     /// Dates changes.
     pub clock: Clock,
     /// Ends that this node knows and the others may not.
-    pub untold: Untold,
+    pub untold: PendingSignOuts,
     /// What accounts change at this moment.
-    pub under_way: UnderWay,
+    pub under_way: InFlight,
 }
 
 /// The changes that are under way, by account: one that takes and gives back locks without end slows down nobody else.
 #[derive(Default)]
-pub struct UnderWay(Mutex<HashMap<Name, Arc<Semaphore>>>);
+pub struct InFlight(Mutex<HashMap<Name, Arc<Semaphore>>>);
 
-impl UnderWay {
+impl InFlight {
     /// Leave to make one more change for `account`, for as long as it is held; waits while there are
     /// [`limits::HOLDINGS_UNDER_WAY_MAX`].
     async fn turn(&self, account: &Name) -> Result<OwnedSemaphorePermit, NotLocked> {
@@ -62,7 +62,7 @@ impl UnderWay {
 /// once, and on the others as soon as they can be told. A node that ends before forgets them. What the cluster refuses, as
 /// that of an account that is disabled for now, stays over on this node.
 #[derive(Default)]
-pub struct Untold(RwLock<BTreeMap<u128, Ended>>);
+pub struct PendingSignOuts(RwLock<BTreeMap<u128, Ended>>);
 
 struct Ended {
     ended: SignedOut,
@@ -70,7 +70,7 @@ struct Ended {
     refused: bool,
 }
 
-impl Untold {
+impl PendingSignOuts {
     fn has(&self, session: u128) -> bool {
         let all = self.0.read();
         all.contains_key(&session)
@@ -104,7 +104,7 @@ impl Untold {
     }
 }
 
-impl Holdings {
+impl LockService {
     async fn change(&self, holding: EphemeralOp) -> Result<(), NotLocked> {
         let _turn = self.under_way.turn(holding.account()).await?;
         let command = Command {
@@ -158,7 +158,7 @@ impl Holdings {
     }
 }
 
-impl Locks for Holdings {
+impl Locks for LockService {
     fn held(&self, place: &StoragePath, below: bool) -> Vec<Arc<Lock>> {
         (self.views)().held.locks_on(place, below, self.clock.now())
     }
@@ -184,7 +184,7 @@ impl Locks for Holdings {
     }
 }
 
-impl EndedWebSessions for Holdings {
+impl EndedWebSessions for LockService {
     fn has(&self, session: u128) -> bool {
         self.untold.has(session) || (self.views)().held.is_signed_out(session)
     }
@@ -201,7 +201,7 @@ impl EndedWebSessions for Holdings {
 }
 
 /// Tells the cluster of web sessions that were ended while it took no change, until `stop` turns true.
-pub async fn tell_ended(holdings: Arc<Holdings>, mut stop: watch::Receiver<bool>) {
+pub async fn tell_ended(holdings: Arc<LockService>, mut stop: watch::Receiver<bool>) {
     loop {
         let telling = async {
             tokio::time::sleep(limits::TELL_EVERY).await;
@@ -254,7 +254,7 @@ mod tests {
 
     #[test]
     fn so_many_ends_are_kept_for_the_others_and_no_account_takes_all_the_room() {
-        let untold = Untold::default();
+        let untold = PendingSignOuts::default();
         let kept = || untold.to_tell(UnixMillis(1)).len();
         for session in 0..=limits::UNTOLD_PER_ACCOUNT_MAX {
             untold.keep(session as u128, ended(0));
@@ -272,7 +272,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_account_has_so_many_changes_under_way_and_others_do_not_wait_for_them() {
-        let under_way = UnderWay::default();
+        let under_way = InFlight::default();
         let (alice, bob) = (Name::parse("alice").unwrap(), Name::parse("bob").unwrap());
         let mut turns = Vec::new();
         for _ in 0..limits::HOLDINGS_UNDER_WAY_MAX {
@@ -289,7 +289,7 @@ mod tests {
 
     #[test]
     fn an_end_that_the_cluster_refuses_stays_one_on_this_node_until_the_cookie_expires() {
-        let untold = Untold::default();
+        let untold = PendingSignOuts::default();
         for (session, taken) in [(0, true), (1, false)] {
             untold.keep(session, ended(0));
             untold.answered(session, taken);

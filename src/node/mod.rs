@@ -42,7 +42,7 @@ use crate::config::NodeConfig;
 use crate::events::metrics::Metrics;
 use crate::events::{Event, Journal};
 use crate::listener::tls::SharedSecret;
-use crate::listener::{Banned, Counts, Surroundings};
+use crate::listener::{Banned, Counts, ListenerContext};
 use crate::protocols;
 use crate::reconcile::bans::Bans;
 use crate::reconcile::expiry::Expiries;
@@ -108,7 +108,7 @@ impl Node {
             passphrase,
             ..StartOptions::new(config.cluster_folder(), config.peer_listen)
         };
-        let desk = bans::Desk::new(clock.clone(), config.name.clone());
+        let desk = bans::BanCoordinator::new(clock.clone(), config.name.clone());
         let peers = Peers::new(registry.clone(), enforcement.clone());
         let peers = bans::NodePeers::new(peers, desk.clone(), journal.clone(), clocks.machine.clone());
         let cluster = Cluster::<Catalog>::start(options, peers).await?;
@@ -137,19 +137,19 @@ impl Node {
         vfs.refuse_when_older(confirmed.clone());
         authenticator.refuse_when_older(confirmed);
         let banned = banned(&view, &clock);
-        let surroundings = Surroundings {
+        let surroundings = ListenerContext {
             journal: journal.clone(),
             counts: Arc::new(Counts::new(&metrics)),
             banned: banned.clone(),
         };
-        let holdings = Arc::new(holdings::Holdings {
+        let holdings = Arc::new(holdings::LockService {
             cluster: cluster.clone(),
             views: view.clone(),
             clock: clock.clone(),
-            untold: holdings::Untold::default(),
-            under_way: holdings::UnderWay::default(),
+            untold: holdings::PendingSignOuts::default(),
+            under_way: holdings::InFlight::default(),
         });
-        let node = protocols::Node {
+        let node = protocols::ServiceContext {
             name: config.name.clone(),
             views: view.clone(),
             registry: registry.clone(),

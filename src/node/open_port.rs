@@ -7,24 +7,23 @@ use futures_util::future::BoxFuture;
 
 use crate::catalog::ServiceKind;
 use crate::ids::Name;
-use crate::listener::{Listener, Remaining, Serve, Surroundings};
+use crate::listener::{Listener, ListenerContext, Remaining, Serve};
 use crate::protocols::sftp::flow::NodeFlow;
-use crate::protocols::{Node, ftp, http, ssh};
-use crate::reconcile::ports::OpenPortError;
-use crate::reconcile::ports::{Material, OpenPort, Opener};
+use crate::protocols::{ServiceContext, ftp, http, ssh};
+use crate::reconcile::ports::{Material, OpenPort, OpenPortError, Opener};
 
 /// Opens ports with what every connection needs.
 pub struct PortOpener {
-    node: Node,
+    node: ServiceContext,
     flow: Arc<NodeFlow>,
     ftp: ftp::Shared,
     sweeper: Arc<http::Sweeper>,
-    surroundings: Surroundings,
+    surroundings: ListenerContext,
 }
 
 impl PortOpener {
     /// With what every connection and every listener needs.
-    pub fn new(node: Node, surroundings: Surroundings, sweeper: Arc<http::Sweeper>) -> Self {
+    pub fn new(node: ServiceContext, surroundings: ListenerContext, sweeper: Arc<http::Sweeper>) -> Self {
         Self {
             node,
             flow: Arc::default(),

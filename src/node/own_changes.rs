@@ -124,7 +124,7 @@ mod tests {
     use crate::admin::peers::{EnforcementReport, Peers};
     use crate::catalog::Account;
     use crate::ids::Name;
-    use crate::node::bans::{Desk, NodePeers};
+    use crate::node::bans::{BanCoordinator, NodePeers};
 
     #[tokio::test(flavor = "multi_thread")]
     async fn what_became_of_a_change_is_told_though_its_client_has_hung_up() {
@@ -141,7 +141,7 @@ mod tests {
         let admin = Peers::new(Arc::default(), Arc::new(EnforcementReport::default));
         let peers = NodePeers::new(
             admin,
-            Desk::new(Clock::system(), "n".to_owned()),
+            BanCoordinator::new(Clock::system(), "n".to_owned()),
             journal.clone(),
             Clock::system(),
         );

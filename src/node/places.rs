@@ -5,19 +5,17 @@
 
 use std::sync::Arc;
 
-use argosy_cluster::PeerServiceError;
-use argosy_cluster::{Cluster, NodeId};
+use argosy_cluster::{Cluster, NodeId, PeerServiceError};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
 
-use super::bans::Desk;
+use super::bans::BanCoordinator;
 use crate::admin::peers;
 use crate::catalog::Catalog;
 use crate::session::Registry;
-use crate::session::places::LeaderError;
-use crate::session::places::{ASKED_MAX, Leader, News, TOLD_EVERY, Wish};
+use crate::session::places::{ASKED_MAX, Leader, LeaderError, SlotRequest, SlotUpdate, TOLD_EVERY};
 
 /// The route by which a node asks the leader for a place.
 pub const GIVE: &str = "give-place";
@@ -32,12 +30,12 @@ impl Leader for PlacesLeader {
         self.0.id().0
     }
 
-    fn give(&self, wish: Wish) -> BoxFuture<'static, Result<bool, LeaderError>> {
+    fn give(&self, wish: SlotRequest) -> BoxFuture<'static, Result<bool, LeaderError>> {
         Box::pin(ask(self.0.clone(), wish))
     }
 }
 
-async fn ask(cluster: Cluster<Catalog>, wish: Wish) -> Result<bool, LeaderError> {
+async fn ask(cluster: Cluster<Catalog>, wish: SlotRequest) -> Result<bool, LeaderError> {
     let status = cluster.status();
 
     let leader = status.leader.filter(|_| status.quorum).ok_or(LeaderError::NoLeader)?;
@@ -55,7 +53,7 @@ async fn ask(cluster: Cluster<Catalog>, wish: Wish) -> Result<bool, LeaderError>
 
 /// Answers the node `from` on one of the two routes.
 pub fn answer(
-    desk: &Desk,
+    desk: &BanCoordinator,
     registry: &Registry,
     from: NodeId,
     route: &str,
@@ -64,10 +62,10 @@ pub fn answer(
     let (places, now) = (registry.places(), Instant::now());
     if route == GIVE {
         desk.leading()?;
-        let wish: Wish = peers::decode(route, request)?;
+        let wish: SlotRequest = peers::decode(route, request)?;
         return Ok(peers::encode(&places.give(from.0, &wish, now))?);
     }
-    let news: Vec<News> = peers::decode(route, request)?;
+    let news: Vec<SlotUpdate> = peers::decode(route, request)?;
     places.learn(from.0, &news, now);
     Ok(peers::encode(&())?)
 }

@@ -8,7 +8,7 @@ use tokio::sync::{OnceCell, watch};
 use tokio::task::JoinHandle;
 
 use super::clocks::Clocks;
-use super::holdings::{self, Holdings};
+use super::holdings::{self, LockService};
 use super::revocations::Revocations;
 use super::supervisor::WorkerKind::{Essential, Housekeeping};
 use super::supervisor::{StopSignal, Supervisor};
@@ -28,7 +28,7 @@ pub struct WorkerContext {
     pub journal: Journal,
     pub registry: Arc<Registry>,
     pub vfs: Vfs,
-    pub holdings: Arc<Holdings>,
+    pub holdings: Arc<LockService>,
     pub enforced: watch::Receiver<Enforced>,
 }
 

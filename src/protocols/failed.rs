@@ -3,19 +3,19 @@
 //!
 //! That a storage fails at all, and that it works again, is left to `vfs`.
 
-use crate::listener::Flood;
+use crate::listener::LogLimiter;
 use crate::session::Session;
 use crate::vfs::VfsError;
 
 /// One for all protocols: where a storage is gone, every request of every client fails.
-static TOLD: Flood = Flood::new();
+static TOLD: LogLimiter = LogLimiter::new();
 
 /// Notes why a request failed if its storage is at fault; of any other refusal the client was told all.
 pub fn note(error: &VfsError, session: &Session) {
     tell(&TOLD, error, session);
 }
 
-fn tell(told: &Flood, error: &VfsError, session: &Session) {
+fn tell(told: &LogLimiter, error: &VfsError, session: &Session) {
     let VfsError::Io(what) = error else { return };
     if let Some(unsaid) = told.may_tell() {
         tracing::warn!(session = %session.id, account = %session.account(), what, unsaid, "a storage failed");
@@ -43,7 +43,7 @@ mod tests {
         // Beside a single one, a test on another thread that comes to the line first would switch it off here too.
         let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::default());
         tracing::dispatcher::with_default(&to_log, || {
-            let told = Flood::new();
+            let told = LogLimiter::new();
             tell(&told, &VfsError::NotFound, held.session());
             for _ in 0..1_000 {
                 tell(&told, &VfsError::Io("no such device".to_owned()), held.session());

@@ -14,4 +14,4 @@ pub mod sftp;
 pub mod ssh;
 pub mod tree;
 
-pub use node::Node;
+pub use node::ServiceContext;

@@ -8,22 +8,21 @@ use std::sync::Arc;
 
 use super::held::{EndedWebSessions, Locks};
 use super::own_sessions::OwnSessions;
-use crate::auth::Refused;
 use crate::auth::password::RandomError;
-use crate::auth::{self, Authenticator};
+use crate::auth::{self, AuthError, Authenticator};
 use crate::catalog::{Network, Object, Service, ViewSource};
 use crate::clock::Clock;
 use crate::events::{Event, Journal};
 use crate::ids::{Name, SessionId};
 use crate::listener::tls::SharedSecret;
-use crate::listener::{Flood, PermitLimits, Terms};
+use crate::listener::{AdmissionPolicy, LogLimiter, PermitLimits};
 use crate::session::{LimitReached, NewSession, Principal, Registered, Registry};
 use crate::vfs::Vfs;
 use crate::x509::ClientCertificate;
 
 /// The node, as its services see it.
 #[derive(Clone)]
-pub struct Node {
+pub struct ServiceContext {
     /// This node's name.
     pub name: String,
     /// The latest view.
@@ -49,7 +48,7 @@ pub struct Node {
 }
 
 /// Who comes in, and how.
-pub struct Arrival<'a> {
+pub struct LoginRequest<'a> {
     /// Who was proven.
     pub principal: Principal,
     /// The client.
@@ -67,7 +66,7 @@ pub struct Arrival<'a> {
 }
 
 /// Who was not let in.
-pub struct Claim<'a> {
+pub struct FailedLogin<'a> {
     /// The account's name, as the client gave it.
     pub user: &'a str,
     /// The client.
@@ -84,24 +83,24 @@ pub struct Claim<'a> {
 
 /// Why there is no session.
 #[derive(Debug, thiserror::Error)]
-pub enum NotBegun {
+pub enum SessionStartError {
     /// The one answer for all refusals; why is for the journal.
     #[error(transparent)]
-    Refused(#[from] Refused),
+    Refused(#[from] AuthError),
     /// The proof was good and a limit was not: that is told.
     #[error("{0}")]
     TooMany(LimitReached),
 }
 
-impl Node {
+impl ServiceContext {
     /// The settings of a service now; `None` once it was removed.
     pub fn settings(&self, service: &Name) -> Option<Arc<Object<Service>>> {
         (self.views)().services.get(service).cloned()
     }
 
     /// What a service with these settings demands of connections here.
-    pub fn terms(&self, settings: &Service) -> Terms {
-        Terms {
+    pub fn terms(&self, settings: &Service) -> AdmissionPolicy {
+        AdmissionPolicy {
             unauthenticated: PermitLimits {
                 all: settings.max_unauthenticated,
                 per_address: settings.max_unauthenticated_per_address,
@@ -120,8 +119,8 @@ impl Node {
     ///
     /// # Errors
     /// A limit is reached, or what was proven holds no more.
-    pub async fn begin(&self, arrival: Arrival<'_>) -> Result<Registered, NotBegun> {
-        let Arrival {
+    pub async fn begin(&self, arrival: LoginRequest<'_>) -> Result<Registered, SessionStartError> {
+        let LoginRequest {
             principal,
             peer,
             service,
@@ -137,7 +136,7 @@ impl Node {
         let latest = view.services.get(service).map(|latest| latest.spec.max_sessions);
         let mut id = [0; 16];
         let random = aws_lc_rs::rand::fill(&mut id);
-        random.map_err(|_| Refused::Random(RandomError))?;
+        random.map_err(|_| AuthError::Random(RandomError))?;
         let new = NewSession {
             principal,
             service: service.clone(),
@@ -148,7 +147,7 @@ impl Node {
             service_max: latest.unwrap_or(settings.max_sessions),
         };
         let registered = self.registry.register(SessionId(u128::from_le_bytes(id)), new);
-        let registered = registered.map_err(NotBegun::TooMany)?;
+        let registered = registered.map_err(SessionStartError::TooMany)?;
         let session = registered.session();
         if let Some(place) = shared {
             session.shares(place);
@@ -156,10 +155,10 @@ impl Node {
         if let Some(max) = account_max
             && !self.registry.take_place(session, max).await
         {
-            return Err(NotBegun::TooMany(LimitReached::Account));
+            return Err(SessionStartError::TooMany(LimitReached::Account));
         }
         let judged = self.authenticator.judge_new(session, &self.name);
-        judged.map_err(Refused::SessionClosed)?;
+        judged.map_err(AuthError::SessionClosed)?;
         let shown = self.authenticator.has_shown_enough(&session.principal, service);
         shown?;
         self.journal.record(Event::LoginAccepted {
@@ -175,7 +174,7 @@ impl Node {
 
     /// Records that a login was refused, unless `flood` has had too many of them in this second. Any stranger can cause
     /// it, as often as it likes.
-    pub fn refused(&self, flood: &Flood, claim: &Claim<'_>, mut reason: String) {
+    pub fn refused(&self, flood: &LogLimiter, claim: &FailedLogin<'_>, mut reason: String) {
         if let Some(certificate) = claim.certificate {
             let at = (claim.service, claim.peer.ip());
             reason = self.authenticator.with_certificate(reason, claim.user, certificate, at);

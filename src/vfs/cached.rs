@@ -8,10 +8,10 @@ use rustix::fs::OFlags;
 use rustix::io::Errno;
 
 use super::FileType;
-use super::file::Core;
+use super::file::OpenFileInner;
 use super::limits::{AS_FOUND_MAX, END_INLINE_BYTES_MAX};
 use super::local::{Root, join};
-use super::resolve::{Asker, Place, Spot};
+use super::resolve::{MountedPath, OpContext, ResolvedPath};
 
 /// How a file is opened to be read. NONBLOCK: a pipe must not hold up the thread.
 pub(super) const READING: OFlags = OFlags::RDONLY
@@ -22,7 +22,7 @@ pub(super) const READING: OFlags = OFlags::RDONLY
 /// A place that goes through no link, if memory knows all of it; what is there is opened at once where it is to be
 /// read. Of a spot that [is in memory](Root::is_in_memory) this holds for all that is done there, so a name that
 /// nothing has and an upload of the session's own are found only on such a one.
-pub(super) fn spot(asker: &Asker, place: &Place, reads: bool) -> Option<Spot> {
+pub(super) fn spot(asker: &OpContext, place: &MountedPath, reads: bool) -> Option<ResolvedPath> {
     if asker.unseen_at(&place.path).is_some() {
         return None;
     }
@@ -46,7 +46,7 @@ pub(super) fn spot(asker: &Asker, place: &Place, reads: bool) -> Option<Spot> {
         Err(Errno::NOENT) if root.is_in_memory() && !place.below().is_empty() => None,
         Err(_) => return None,
     };
-    let mut spot = Spot::new(root, place.clone(), rel, place.path.clone(), seen);
+    let mut spot = ResolvedPath::new(root, place.clone(), rel, place.path.clone(), seen);
     spot.opened = reads && spot.seen.is_some();
     if spot.seen.is_none() {
         // A home that is used for the first time is made on the pool.
@@ -56,7 +56,7 @@ pub(super) fn spot(asker: &Asker, place: &Place, reads: bool) -> Option<Spot> {
 }
 
 /// Whether dropping a file needs no waiting: nothing was written, and closing it frees nothing, or a little memory.
-pub(super) fn drops_at_once(core: &Core) -> bool {
+pub(super) fn drops_at_once(core: &OpenFileInner) -> bool {
     let found = core.found.as_ref();
     let little = core.in_memory() && is_as_found(core) && found.is_some_and(|found| found.size <= END_INLINE_BYTES_MAX);
     core.writes.is_none()
@@ -67,7 +67,7 @@ pub(super) fn drops_at_once(core: &Core) -> bool {
 
 /// Whether the end of a file in order needs no waiting: as above, or it is a small upload to memory that waits for no
 /// other upload. The syncs that a strict storage asks for have nothing to do there.
-pub(super) fn ends_at_once(core: &Core) -> bool {
+pub(super) fn ends_at_once(core: &OpenFileInner) -> bool {
     let Some(staged) = &core.staged else {
         return drops_at_once(core);
     };
@@ -79,6 +79,6 @@ pub(super) fn ends_at_once(core: &Core) -> bool {
 
 /// Whether the sizes seen at the opening still tell how much the end gives back: others may write, or replace what was
 /// there, and only so much in a moment.
-fn is_as_found(core: &Core) -> bool {
+fn is_as_found(core: &OpenFileInner) -> bool {
     core.asker.age() < AS_FOUND_MAX
 }

@@ -10,7 +10,7 @@ use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
 
 use super::health::recovered;
-use super::local::{Root, STAGING, entries, told};
+use super::local::{Root, STAGING, entries, map_errno};
 use super::{Inner, VfsError};
 use crate::access::FoundIgnoring;
 use crate::catalog::{Object, Storage};
@@ -128,7 +128,7 @@ impl Inner {
         for name in rel.split(|byte| *byte == b'/') {
             let end = begin + name.len();
             // A new name of the other sorts is a name like any other.
-            let is_taken = || !matches!(root.look(&rel[..end]), Ok(None));
+            let is_taken = || !matches!(root.lstat(&rel[..end]), Ok(None));
             if (is_cut(name) || may_be_anothers(name) && is_taken())
                 && !lists(root, &rel[..begin.saturating_sub(1)], name)?
             {
@@ -182,7 +182,7 @@ pub(super) fn may_be_anothers(name: &[u8]) -> bool {
 /// Whether a file system ignores case. `None`: it has nothing by which to tell, or does not answer.
 fn ignores(root: &Root) -> Option<bool> {
     // Whichever inode it tells: an SMB mount may make up another for each name.
-    let is_there = |name: &[u8]| root.look(name).map(|seen| seen.is_some());
+    let is_there = |name: &[u8]| root.lstat(name).map(|seen| seen.is_some());
     if is_there(STAGING).ok()? {
         // No client can make such a folder.
         return is_there(&STAGING.to_ascii_uppercase()).ok();
@@ -215,7 +215,7 @@ fn lists(root: &Root, folder: &[u8], name: &[u8]) -> Result<bool, VfsError> {
         Err(VfsError::NotFound) => return Ok(false),
         Err(error) => return Err(error),
     };
-    let failed = |errno| told("reading the folder", errno);
+    let failed = |errno| map_errno("reading the folder", errno);
     let name = folded(name);
     for entry in entries(&folder).map_err(failed)? {
         if folded(entry.map_err(failed)?.file_name().to_bytes()) == name {

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use rustix::fs::{AtFlags, Mode, OFlags};
 use rustix::io::Errno;
 
-use super::local::{self, MODE_MASK, told};
-use super::resolve::{Asker, Place, Spot, Standing};
+use super::local::{self, MODE_MASK, map_errno};
+use super::resolve::{MountRelation, MountedPath, OpContext, ResolvedPath};
 use super::staged::{Stage, Staged, partial};
 use super::{AttributeChange, Attributes, FileType, VfsError};
 use crate::catalog::Operation;
@@ -19,7 +19,7 @@ use crate::path::VirtualPath;
 pub(super) const FOLDER_MODE: u32 = 0o755;
 
 /// The upload that the session holds under this name.
-pub(super) fn own_upload(asker: &Asker, spot: &Spot) -> Option<Arc<Staged>> {
+pub(super) fn own_upload(asker: &OpContext, spot: &ResolvedPath) -> Option<Arc<Staged>> {
     let held = asker
         .inner
         .held
@@ -28,7 +28,7 @@ pub(super) fn own_upload(asker: &Asker, spot: &Spot) -> Option<Arc<Staged>> {
 }
 
 /// Attributes of a place.
-pub(super) fn attributes(asker: &Asker, place: Place, follow: bool) -> Result<Attributes, VfsError> {
+pub(super) fn attributes(asker: &OpContext, place: MountedPath, follow: bool) -> Result<Attributes, VfsError> {
     let asked = place.path.clone();
     match asker.spot(place, follow) {
         Ok(spot) => attributes_at(asker, &spot),
@@ -38,7 +38,7 @@ pub(super) fn attributes(asker: &Asker, place: Place, follow: bool) -> Result<At
 }
 
 /// Attributes of what was found.
-pub(super) fn attributes_at(asker: &Asker, spot: &Spot) -> Result<Attributes, VfsError> {
+pub(super) fn attributes_at(asker: &OpContext, spot: &ResolvedPath) -> Result<Attributes, VfsError> {
     if spot.path != spot.place.path {
         asker.may_look(&spot.path)?;
     }
@@ -55,9 +55,9 @@ pub(super) fn attributes_at(asker: &Asker, spot: &Spot) -> Result<Attributes, Vf
 }
 
 /// A folder that is there only because it leads to a mount.
-fn virtual_folder(asker: &Asker, path: &VirtualPath) -> Result<Attributes, VfsError> {
+fn virtual_folder(asker: &OpContext, path: &VirtualPath) -> Result<Attributes, VfsError> {
     match asker.standing(path)? {
-        Standing::LeadsToMount => Ok(super::listing::virtual_folder(asker.inner.clock.now())),
+        MountRelation::LeadsToMount => Ok(super::listing::virtual_folder(asker.inner.clock.now())),
         _ => Err(VfsError::NotFound),
     }
 }
@@ -65,8 +65,8 @@ fn virtual_folder(asker: &Asker, path: &VirtualPath) -> Result<Attributes, VfsEr
 /// Changes attributes by path; `follow`: behind a symbolic link at its end. The session's own upload needs the right
 /// to write only.
 pub(super) fn set_attributes(
-    asker: &Asker,
-    place: Place,
+    asker: &OpContext,
+    place: MountedPath,
     change: &AttributeChange,
     follow: bool,
 ) -> Result<(), VfsError> {
@@ -107,9 +107,9 @@ pub(super) fn set_attributes(
             access | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::NOCTTY,
             0,
         )
-        .map_err(|errno| told("opening the file to change its attributes", errno))?;
+        .map_err(|errno| map_errno("opening the file to change its attributes", errno))?;
     if let Some(size) = change.size {
-        rustix::fs::ftruncate(&fd, size).map_err(|errno| told("changing the size", errno))?;
+        rustix::fs::ftruncate(&fd, size).map_err(|errno| map_errno("changing the size", errno))?;
     }
     local::set_attributes(&fd, change)?;
     match change.size {
@@ -134,7 +134,7 @@ pub(super) fn rights_for(change: &AttributeChange) -> impl Iterator<Item = Opera
 }
 
 /// Changes attributes of a symbolic link itself: of those a client may set, Linux has only the times.
-fn set_link_attributes(spot: &Spot, change: &AttributeChange) -> Result<(), VfsError> {
+fn set_link_attributes(spot: &ResolvedPath, change: &AttributeChange) -> Result<(), VfsError> {
     if change.size.is_some() || change.mode.is_some() {
         return Err(VfsError::Unsupported(
             "a symbolic link has neither size nor mode to set".to_owned(),
@@ -144,7 +144,7 @@ fn set_link_attributes(spot: &Spot, change: &AttributeChange) -> Result<(), VfsE
 }
 
 /// Where a folder may be made: nothing has the name.
-pub(super) fn free_for_folder(asker: &Asker, place: Place) -> Result<Spot, VfsError> {
+pub(super) fn free_for_folder(asker: &OpContext, place: MountedPath) -> Result<ResolvedPath, VfsError> {
     refuse_mounts(asker, &place.path, VfsError::Exists)?;
     let spot = asker.spot(place, false)?;
     asker.may_at(Operation::MakeFolder, &spot)?;
@@ -155,16 +155,16 @@ pub(super) fn free_for_folder(asker: &Asker, place: Place) -> Result<Spot, VfsEr
 }
 
 /// Makes one folder.
-pub(super) fn make_folder(asker: &Asker, place: Place, mode: Option<u32>) -> Result<(), VfsError> {
+pub(super) fn make_folder(asker: &OpContext, place: MountedPath, mode: Option<u32>) -> Result<(), VfsError> {
     let spot = free_for_folder(asker, place)?;
     let mode = Mode::from_raw_mode(mode.unwrap_or(FOLDER_MODE) & MODE_MASK);
-    rustix::fs::mkdirat(spot.folder()?, spot.name(), mode).map_err(|errno| told("making the folder", errno))?;
+    rustix::fs::mkdirat(spot.folder()?, spot.name(), mode).map_err(|errno| map_errno("making the folder", errno))?;
     asker.keep_entry(&spot)
 }
 
 /// Removes an empty folder; never one that is a mount or leads to one. One into which an upload of this node goes is not
 /// empty, though nobody else sees that yet: the upload would have nowhere to go.
-pub(super) fn remove_folder(asker: &Asker, place: Place) -> Result<(), VfsError> {
+pub(super) fn remove_folder(asker: &OpContext, place: MountedPath) -> Result<(), VfsError> {
     refuse_mounts(asker, &place.path, VfsError::Denied(Operation::RemoveFolder))?;
     let spot = asker.spot(place, false)?;
     asker.may_at(Operation::RemoveFolder, &spot)?;
@@ -178,13 +178,13 @@ pub(super) fn remove_folder(asker: &Asker, place: Place) -> Result<(), VfsError>
     }
     match rustix::fs::unlinkat(spot.folder()?, spot.name(), AtFlags::REMOVEDIR) {
         Err(Errno::EXIST) => Err(VfsError::NotEmpty),
-        Err(errno) => Err(told("removing the folder", errno)),
+        Err(errno) => Err(map_errno("removing the folder", errno)),
         Ok(()) => asker.keep_entry(&spot),
     }
 }
 
 /// Removes a file or a link; of the session's own upload and of a partial, what is staged.
-pub(super) fn remove(asker: &Asker, place: Place) -> Result<(), VfsError> {
+pub(super) fn remove(asker: &OpContext, place: MountedPath) -> Result<(), VfsError> {
     refuse_mounts(asker, &place.path, VfsError::IsFolder)?;
     let spot = asker.spot(place, false)?;
     asker.may_at(Operation::Delete, &spot)?;
@@ -199,21 +199,21 @@ pub(super) fn remove(asker: &Asker, place: Place) -> Result<(), VfsError> {
     match rustix::fs::unlinkat(spot.folder()?, spot.name(), AtFlags::empty()) {
         // The file that only reserved the name went with the upload.
         Err(Errno::NOENT) if own.is_some() => Ok(()),
-        Err(errno) => Err(told("removing the file", errno)),
+        Err(errno) => Err(map_errno("removing the file", errno)),
         Ok(()) => asker.keep_entry(&spot),
     }
 }
 
 /// Refuses a path that is a mount, or leads to one.
-pub(super) fn refuse_mounts(asker: &Asker, path: &VirtualPath, error: VfsError) -> Result<(), VfsError> {
+pub(super) fn refuse_mounts(asker: &OpContext, path: &VirtualPath, error: VfsError) -> Result<(), VfsError> {
     match asker.standing(path)? {
-        Standing::Ordinary => Ok(()),
-        Standing::MountPoint | Standing::LeadsToMount => Err(error),
+        MountRelation::Ordinary => Ok(()),
+        MountRelation::MountPoint | MountRelation::LeadsToMount => Err(error),
     }
 }
 
 /// The same for a spot: for the path asked for, and for the one behind a link too.
-pub(super) fn refuse_mounts_at(asker: &Asker, spot: &Spot, error: VfsError) -> Result<(), VfsError> {
+pub(super) fn refuse_mounts_at(asker: &OpContext, spot: &ResolvedPath, error: VfsError) -> Result<(), VfsError> {
     if spot.path != spot.place.path {
         refuse_mounts(asker, &spot.path, error.clone())?;
     }
@@ -226,7 +226,7 @@ pub(super) fn set_in_place(fd: &OwnedFd, change: &AttributeChange, writable: boo
         if !writable {
             return Err(VfsError::Unsupported("the file was not opened for writing".to_owned()));
         }
-        rustix::fs::ftruncate(fd, size).map_err(|errno| told("changing the size", errno))?;
+        rustix::fs::ftruncate(fd, size).map_err(|errno| map_errno("changing the size", errno))?;
     }
     local::set_attributes(fd, change)
 }

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use aws_lc_rs::digest;
 use rustix::io::Errno;
 
-use super::file::Core;
+use super::file::OpenFileInner;
 use super::handle::OpenFile;
 use super::limits::{CONTENT_READ_BYTES, CONTENT_STEP_BYTES};
-use super::local::{FaultPoint, state_of, told};
+use super::local::{FaultPoint, map_errno, state_of};
 use super::{Chunk, OpenOptions, Vfs, VfsError};
 use crate::events::FileVerb;
 use crate::path::VirtualPath;
@@ -121,8 +121,8 @@ impl OpenFile {
 
     /// Copies `length` bytes, or all up to the end, step by step.
     async fn copy_steps(
-        source: &Arc<Core>,
-        target: &Arc<Core>,
+        source: &Arc<OpenFileInner>,
+        target: &Arc<OpenFileInner>,
         from: u64,
         length: u64,
         at: u64,
@@ -136,7 +136,7 @@ impl OpenFile {
             let (start, place) = (from + copied, at + copied);
             let moved = if by_kernel {
                 let source = source.clone();
-                let copy = move |target: &Core| target.copy_from(&source, start, place, step);
+                let copy = move |target: &OpenFileInner| target.copy_from(&source, start, place, step);
                 let result = Self::run_content(target, copy).await?;
                 let Some(moved) = result else {
                     by_kernel = false;
@@ -156,8 +156,8 @@ impl OpenFile {
 
     /// A step of a copy that the kernel cannot make: each half on its own storage's pool.
     async fn copy_through(
-        source: &Arc<Core>,
-        target: &Arc<Core>,
+        source: &Arc<OpenFileInner>,
+        target: &Arc<OpenFileInner>,
         from: u64,
         at: u64,
         step: u64,
@@ -176,13 +176,13 @@ impl OpenFile {
 
 /// How many bytes there are to copy, unless the two ranges are of one file and overlap.
 async fn refuse_overlap(
-    source: &Arc<Core>,
-    target: &Arc<Core>,
+    source: &Arc<OpenFileInner>,
+    target: &Arc<OpenFileInner>,
     from: u64,
     length: Option<u64>,
     at: u64,
 ) -> Result<u64, VfsError> {
-    let look = |core: &Core| state_of(&*core.fd).map_err(|errno| told("looking at the file", errno));
+    let look = |core: &OpenFileInner| state_of(&*core.fd).map_err(|errno| map_errno("looking at the file", errno));
     let (found, other) = tokio::try_join!(OpenFile::run(source, look), OpenFile::run(target, look))?;
     let there = found.attributes.size.saturating_sub(from);
     let same = found.identity == other.identity;
@@ -216,7 +216,7 @@ struct Work {
 
 impl Work {
     /// Hashes at most [`CONTENT_STEP_BYTES`]; runs on the pool.
-    fn step(mut self, core: &Core) -> Result<Self, VfsError> {
+    fn step(mut self, core: &OpenFileInner) -> Result<Self, VfsError> {
         core.check_read(self.at, 0)?;
         let mut chunk: Option<Chunk> = None;
         let stop = self.at.saturating_add(CONTENT_STEP_BYTES).min(self.end);
@@ -316,7 +316,7 @@ impl Context {
     }
 }
 
-impl Core {
+impl OpenFileInner {
     /// Lets the kernel copy at most `step` bytes from `source` to here; runs on the pool. `None`: it cannot.
     fn copy_from(&self, source: &Self, from: u64, at: u64, step: u64) -> Result<Option<u64>, VfsError> {
         let step = self.within_size(at, step);
@@ -340,7 +340,7 @@ impl Core {
                     Err(Errno::XDEV | Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP | Errno::PERM | Errno::BADF) => {
                         return Ok((at..at, None));
                     }
-                    Err(errno) => return Err(told("copying within the storage", errno)),
+                    Err(errno) => return Err(map_errno("copying within the storage", errno)),
                 }
             }
         })

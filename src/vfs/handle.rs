@@ -8,41 +8,40 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::Either;
 
-use super::cached;
-use super::file::Core;
+use super::file::OpenFileInner;
 use super::pace::Direction;
-use super::right::Right;
+use super::right::CachedPermission;
 use super::telling::in_event;
 use super::writes::Writes;
-use super::{AttributeChange, Attributes, Chunk, Condition, VfsError};
+use super::{AttributeChange, Attributes, Chunk, Condition, VfsError, cached};
 use crate::events::FileVerb;
 
 /// An open file. Dropping it without [`commit`](Self::commit) interrupts an upload: nothing is published; a download
 /// of which something is missing is recorded as aborted.
 pub struct OpenFile {
     /// `None` only while it is being dropped.
-    core: Option<Arc<Core>>,
+    core: Option<Arc<OpenFileInner>>,
 }
 
 impl OpenFile {
-    pub(super) fn new(core: Core) -> Self {
+    pub(super) fn new(core: OpenFileInner) -> Self {
         Self {
             core: Some(Arc::new(core)),
         }
     }
 
-    pub(super) fn core(&self) -> Result<&Arc<Core>, VfsError> {
+    pub(super) fn core(&self) -> Result<&Arc<OpenFileInner>, VfsError> {
         self.core.as_ref().ok_or(VfsError::NotFound)
     }
 
     /// What stands behind it, for one who ends it otherwise; the core's last hold must end on the pool.
-    pub(super) fn into_core(mut self) -> Option<Arc<Core>> {
+    pub(super) fn into_core(mut self) -> Option<Arc<OpenFileInner>> {
         self.core.take()
     }
 
     pub(super) async fn run<T: Send + 'static>(
-        core: &Arc<Core>,
-        job: impl FnOnce(&Core) -> Result<T, VfsError> + Send + 'static,
+        core: &Arc<OpenFileInner>,
+        job: impl FnOnce(&OpenFileInner) -> Result<T, VfsError> + Send + 'static,
     ) -> Result<T, VfsError> {
         let pool = core.asker.inner.pool(&core.place.storage);
         let core = core.clone();
@@ -51,8 +50,8 @@ impl OpenFile {
 
     /// The same for a step through the content, which takes long.
     pub(super) async fn run_content<T: Send + 'static>(
-        core: &Arc<Core>,
-        step: impl FnOnce(&Core) -> Result<T, VfsError> + Send + 'static,
+        core: &Arc<OpenFileInner>,
+        step: impl FnOnce(&OpenFileInner) -> Result<T, VfsError> + Send + 'static,
     ) -> Result<T, VfsError> {
         let pool = core.asker.inner.pool(&core.place.storage);
         let core = core.clone();
@@ -87,7 +86,7 @@ impl OpenFile {
     pub fn read_now(&self, offset: u64, length: usize) -> Option<Bytes> {
         let core = self.core.as_ref()?;
         core.check_read(offset, length).ok()?;
-        if !core.reads.as_ref().is_some_and(Right::is_free) {
+        if !core.reads.as_ref().is_some_and(CachedPermission::is_free) {
             return None;
         }
         let mut chunk = core.asker.inner.buffers.take(length);
@@ -122,7 +121,7 @@ impl OpenFile {
 
     /// Has the upload published only where `holds` says so of what has its name at that moment; else its end is refused
     /// as [`VfsError::Exists`]. The first that is given stays.
-    pub fn only_where(&self, holds: Condition) -> Result<(), VfsError> {
+    pub fn set_precondition(&self, holds: Condition) -> Result<(), VfsError> {
         let staged = self.core()?.staged.as_ref();
         let staged = staged.ok_or_else(|| VfsError::Unsupported("only a new file can have a condition".to_owned()))?;
         let _ = staged.condition.set(holds);
@@ -131,7 +130,7 @@ impl OpenFile {
 
     /// An upload goes on at `size` bytes, which it has: what lies beyond came before it was interrupted, and is no part
     /// of it. An existing file that is written in place keeps that.
-    pub async fn go_on_at(&self, size: u64) -> Result<(), VfsError> {
+    pub async fn resume_at(&self, size: u64) -> Result<(), VfsError> {
         Self::run(self.core()?, move |core| match &core.staged {
             Some(staged) => staged.cut(size),
             None => Ok(()),
@@ -146,7 +145,7 @@ impl OpenFile {
         if core.answers_from_memory() {
             return core.attributes();
         }
-        Self::run(core, Core::attributes).await
+        Self::run(core, OpenFileInner::attributes).await
     }
 
     /// Attributes as they were when an existing file was opened; of any other, now.
@@ -182,7 +181,7 @@ impl OpenFile {
             return tell(&asker, core.set_attributes(change));
         }
         let (change, there, tell_there) = (change.clone(), asker.clone(), tell.clone());
-        let job = move |core: &Core| Ok(tell_there(&there, core.set_attributes(&change)));
+        let job = move |core: &OpenFileInner| Ok(tell_there(&there, core.set_attributes(&change)));
         let told = Self::run(core, job).await;
         told.unwrap_or_else(|error| tell(&asker, Err(error)))
     }
@@ -191,7 +190,7 @@ impl OpenFile {
     pub async fn sync(&self) -> Result<(), VfsError> {
         let core = self.core()?;
         core.asker.session.check().map_err(VfsError::Revoked)?;
-        Self::run(core, Core::sync).await
+        Self::run(core, OpenFileInner::sync).await
     }
 
     /// Ends the use of the file. For an upload: fsync, rename, fsync the folder; once this answers, the file is

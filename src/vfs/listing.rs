@@ -11,8 +11,8 @@ use rustix::fs::{Dir, OFlags};
 use rustix::io::Errno;
 
 use super::limits::ENTRIES_MAX;
-use super::local::{is_staging, state_at, told};
-use super::resolve::{Asker, Place, Spot, Standing, standing};
+use super::local::{is_staging, map_errno, state_at};
+use super::resolve::{MountRelation, MountedPath, OpContext, ResolvedPath, standing};
 use super::slots::OpenSlot;
 use super::staged::{Folder, partial};
 use super::{Attributes, Entry, FileType, VfsError};
@@ -23,7 +23,7 @@ use crate::path::{VirtualPath, folded};
 
 /// A folder being read; memory does not grow with the folder.
 pub struct Listing {
-    pub(super) asker: Asker,
+    pub(super) asker: OpContext,
     pub(super) storage: Option<(Arc<Object<Storage>>, OpenSlot)>,
     pub(super) reader: Arc<Mutex<Reader>>,
 }
@@ -47,7 +47,7 @@ impl Listing {
 pub(super) struct Reader {
     path: VirtualPath,
     /// Where it lies, and its path behind links; `None`: in the tree of mounts only.
-    place: Option<(Place, VirtualPath)>,
+    place: Option<(MountedPath, VirtualPath)>,
     /// The folder on the disk; `None`: none, or all of it was given.
     folder: Option<OnDisk>,
     /// Given first, in place of what the disk has under the name: mounts and the session's own uploads.
@@ -117,7 +117,7 @@ fn mount_names(access: &Access, path: &VirtualPath, now: UnixMillis) -> BTreeMap
 
 impl Reader {
     /// A folder that exists in the tree of mounts only.
-    pub(super) fn of_mounts(asker: &Asker, path: &VirtualPath) -> Result<Self, VfsError> {
+    pub(super) fn of_mounts(asker: &OpContext, path: &VirtualPath) -> Result<Self, VfsError> {
         let access = asker.access()?;
         Ok(Self {
             path: path.clone(),
@@ -129,17 +129,17 @@ impl Reader {
     }
 
     /// Opens a folder; runs on the pool.
-    pub(super) fn open(asker: &Asker, place: Place) -> Result<Self, VfsError> {
+    pub(super) fn open(asker: &OpContext, place: MountedPath) -> Result<Self, VfsError> {
         let access = asker.access()?;
         let path = place.path.clone();
         let spot = match asker.spot(place, true) {
             Ok(spot) => spot,
-            Err(VfsError::NotFound) if standing(&access, &path) == Standing::LeadsToMount => {
+            Err(VfsError::NotFound) if standing(&access, &path) == MountRelation::LeadsToMount => {
                 return Self::of_mounts(asker, &path);
             }
             Err(error) => return Err(error),
         };
-        if spot.seen.is_none() && standing(&access, &path) == Standing::LeadsToMount {
+        if spot.seen.is_none() && standing(&access, &path) == MountRelation::LeadsToMount {
             return Self::of_mounts(asker, &path);
         }
         asker.may_at(Operation::List, &spot)?;
@@ -149,9 +149,9 @@ impl Reader {
         let fd = spot
             .root
             .open_at(&spot.rel, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW, 0)
-            .map_err(|errno| told("opening the folder", errno))?;
+            .map_err(|errno| map_errno("opening the folder", errno))?;
         let folder = OnDisk {
-            entries: Dir::new(fd).map_err(|errno| told("reading the folder", errno))?,
+            entries: Dir::new(fd).map_err(|errno| map_errno("reading the folder", errno))?,
             itself: Folder::new(&spot.rel, Some(&spot.seen()?.state)),
             partials_after: None,
         };
@@ -176,14 +176,14 @@ impl Reader {
     }
 
     /// At most `max` further entries; none: the end. Runs on the pool.
-    pub(super) fn next(&mut self, asker: &Asker, max: usize) -> Result<Vec<Entry>, VfsError> {
+    pub(super) fn next(&mut self, asker: &OpContext, max: usize) -> Result<Vec<Entry>, VfsError> {
         asker.session.check().map_err(VfsError::Revoked)?;
         let access = asker.access()?;
-        if standing(&access, &self.path) == Standing::Ordinary || self.folder.is_some() {
-            super::resolve::may(&access, Operation::List, &self.path)?;
+        if standing(&access, &self.path) == MountRelation::Ordinary || self.folder.is_some() {
+            super::resolve::authorize(&access, Operation::List, &self.path)?;
         }
         if let Some((place, path)) = &self.place {
-            super::resolve::may(&access, Operation::List, path)?;
+            super::resolve::authorize(&access, Operation::List, path)?;
             if !place.is_mounted(&access) {
                 return Err(VfsError::NotFound);
             }
@@ -211,12 +211,15 @@ impl Reader {
 
     /// The next partials, by name, where nothing else has theirs. They are looked for at each batch: an account may have
     /// many of them, and many listings open.
-    fn partials(&mut self, asker: &Asker, max: usize) -> Result<Vec<Entry>, VfsError> {
+    fn partials(&mut self, asker: &OpContext, max: usize) -> Result<Vec<Entry>, VfsError> {
         let (Some(folder), Some((place, _))) = (&mut self.folder, &self.place) else {
             return Ok(Vec::new());
         };
         let after = folder.partials_after.get_or_insert_default();
-        let fd = folder.entries.fd().map_err(|errno| told("reading the folder", errno))?;
+        let fd = folder
+            .entries
+            .fd()
+            .map_err(|errno| map_errno("reading the folder", errno))?;
         let free = |name: &[u8]| !self.given.contains(name) && state_at(fd, name).is_err();
         let found = partial::shown_in(asker, (place, folder.itself), (after.as_slice(), max), free)?;
         if let Some(last) = found.last() {
@@ -247,18 +250,21 @@ impl Reader {
                     self.folder = None;
                     break;
                 }
-                Err(errno) => return Err(told("reading the folder", errno)),
+                Err(errno) => return Err(map_errno("reading the folder", errno)),
             };
             let name = entry.file_name().to_bytes();
             if matches!(name, b"." | b"..") || is_staging(name) || self.given.contains(name) {
                 continue;
             }
-            let fd = folder.entries.fd().map_err(|errno| told("reading the folder", errno))?;
+            let fd = folder
+                .entries
+                .fd()
+                .map_err(|errno| map_errno("reading the folder", errno))?;
             let state = match state_at(fd, name) {
                 Ok(state) => state,
                 // Removed since the folder was read.
                 Err(Errno::NOENT) => continue,
-                Err(errno) => return Err(told("looking at an entry", errno)),
+                Err(errno) => return Err(map_errno("looking at an entry", errno)),
             };
             return Ok(Some(Entry {
                 name: Bytes::copy_from_slice(name),
@@ -271,7 +277,12 @@ impl Reader {
 
 /// The mounts seen in `path`, with the attributes of their own folders where those lie on the storage `root`. Others
 /// are not asked: a storage that hangs must not hold up the listing of another.
-fn mount_attributes(asker: &Asker, access: &Access, spot: &Spot, path: &VirtualPath) -> BTreeMap<Bytes, Attributes> {
+fn mount_attributes(
+    asker: &OpContext,
+    access: &Access,
+    spot: &ResolvedPath,
+    path: &VirtualPath,
+) -> BTreeMap<Bytes, Attributes> {
     let mut names = mount_names(access, path, asker.inner.clock.now());
     for (name, attributes) in &mut names {
         let Ok(child) = path.join(name) else { continue };
@@ -281,7 +292,7 @@ fn mount_attributes(asker: &Asker, access: &Access, spot: &Spot, path: &VirtualP
         let Some(mount) = there.filter(here) else {
             continue;
         };
-        if let Ok(Some(seen)) = spot.root.look(&mount.folder.as_bytes()[1..]) {
+        if let Ok(Some(seen)) = spot.root.lstat(&mount.folder.as_bytes()[1..]) {
             *attributes = seen.state.attributes;
         }
     }

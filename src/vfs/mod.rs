@@ -70,11 +70,11 @@ use health::Health;
 pub use listing::Listing;
 use listing::Reader;
 use local::Faults;
-use pace::Pace;
+use pace::RateLimiter;
 use pool::{Pool, Pools};
-use resolve::{Asker, Standing};
+use resolve::{MountRelation, OpContext};
 use slots::Slots;
-use staged::held::Held;
+use staged::held::UploadRegistry;
 use telling::in_event;
 
 pub use buffers::{Buffers, Chunk};
@@ -84,7 +84,7 @@ pub use looks::{dated_line, long_line, put_name};
 pub use permissions::Permissions;
 pub use staged::clean::Cleaned;
 pub use staged::unseen::UnseenFolder;
-pub use steps::{NewUpload, StepUpload, UploadState};
+pub use steps::{NewUpload, ResumableUpload, UploadState};
 pub use types::{AttributeChange, Attributes, Condition, Entry, FileType, OpenOptions, Space, VfsError};
 
 /// The door. One per node; cheap to clone.
@@ -98,7 +98,7 @@ pub struct Vfs {
     /// Whom events name; `None`: the session's peer.
     peer: Option<SocketAddr>,
     /// The folder that is filled through it before anybody sees it.
-    unseen: Option<Arc<staged::unseen::Unseen>>,
+    unseen: Option<Arc<staged::unseen::StagedDir>>,
 }
 
 struct Inner {
@@ -109,13 +109,13 @@ struct Inner {
     /// Random at each start: tells what this process has staged from what an earlier one left.
     life: u32,
     pools: Pools,
-    held: Held,
+    held: UploadRegistry,
     slots: Arc<Slots>,
     health: Health,
     case: Case,
     faults: Faults,
     buffers: Arc<Buffers>,
-    pace: Arc<Pace>,
+    pace: Arc<RateLimiter>,
     /// The next client of a session that several share.
     next_client: AtomicU64,
     /// How long ago a leader was confirmed; unset: not known, and nothing is refused for it.
@@ -149,7 +149,7 @@ impl Vfs {
                 node,
                 life: staged::random_bits().unwrap_or_default(),
                 pools: Pools::default(),
-                held: Held::default(),
+                held: UploadRegistry::default(),
                 slots: Slots::of_process(),
                 health: Health::default(),
                 case: Case::default(),
@@ -207,12 +207,12 @@ impl Vfs {
         let _ = self.inner.confirmed.set(confirmed);
     }
 
-    fn asker(&self, session: &Arc<Session>) -> Asker {
+    fn asker(&self, session: &Arc<Session>) -> OpContext {
         let speaks = (
             self.protocol.unwrap_or(session.protocol()),
             self.peer.unwrap_or(session.peer),
         );
-        let mut asker = Asker::new(self.inner.clone(), session.clone(), speaks, self.client);
+        let mut asker = OpContext::new(self.inner.clone(), session.clone(), speaks, self.client);
         asker.unseen.clone_from(&self.unseen);
         asker
     }
@@ -228,7 +228,7 @@ impl Vfs {
         let asker = self.asker(session);
         let Some(place) = asker.place(path)? else {
             return match asker.standing(path)? {
-                Standing::Ordinary => Err(VfsError::NotFound),
+                MountRelation::Ordinary => Err(VfsError::NotFound),
                 _ => Ok(listing::virtual_folder(self.inner.clock.now())),
             };
         };
@@ -257,7 +257,7 @@ impl Vfs {
         asker.recorded(FileVerb::Listed, path, None, result)
     }
 
-    async fn open_listing(&self, asker: &Asker, path: &VirtualPath) -> Result<Listing, VfsError> {
+    async fn open_listing(&self, asker: &OpContext, path: &VirtualPath) -> Result<Listing, VfsError> {
         let listing = |storage, reader| Listing {
             asker: asker.to_keep(),
             storage,
@@ -265,11 +265,11 @@ impl Vfs {
         };
         let Some(place) = asker.place(path)? else {
             return match asker.standing(path)? {
-                Standing::Ordinary => Err(VfsError::NotFound),
+                MountRelation::Ordinary => Err(VfsError::NotFound),
                 _ => Ok(listing(None, Reader::of_mounts(asker, path)?)),
             };
         };
-        asker.may(Operation::List, path)?;
+        asker.authorize(Operation::List, path)?;
         let slot = asker.inner.slots.take(&asker.session)?;
         let job_place = place.clone();
         let reader = asker.run(&place, move |asker| Reader::open(asker, job_place)).await?;
@@ -292,7 +292,7 @@ impl Vfs {
         result
     }
 
-    async fn open_file(asker: &Asker, path: &VirtualPath, options: &OpenOptions) -> Result<OpenFile, VfsError> {
+    async fn open_file(asker: &OpContext, path: &VirtualPath, options: &OpenOptions) -> Result<OpenFile, VfsError> {
         let wanted = options.wanted();
         let Some(place) = asker.place(path)? else {
             // Says why: a folder that leads to mounts, or nothing at all.
@@ -339,7 +339,7 @@ impl Vfs {
     ) -> Result<(), VfsError> {
         let asker = self.asker(session);
         let change = change.clone();
-        let job = move |asker: &Asker, place| change::set_attributes(asker, place, &change, follow);
+        let job = move |asker: &OpContext, place| change::set_attributes(asker, place, &change, follow);
         // Write alone allows it on the session's own upload; which one is needed shows on the disk.
         let either = [Operation::SetAttributes, Operation::Write];
         let tell = in_event(FileVerb::AttributesSet, path, None);
@@ -354,7 +354,7 @@ impl Vfs {
         mode: Option<u32>,
     ) -> Result<(), VfsError> {
         let asker = self.asker(session);
-        let job = move |asker: &Asker, place| change::make_folder(asker, place, mode);
+        let job = move |asker: &OpContext, place| change::make_folder(asker, place, mode);
         let tell = in_event(FileVerb::FolderCreated, path, None);
         Self::change_one(&asker, [Operation::MakeFolder], path, job, tell).await
     }
@@ -384,7 +384,7 @@ impl Vfs {
     ) -> Result<(), VfsError> {
         let asker = self.asker(session);
         let rights = (Operation::Rename, Operation::Rename);
-        let job = move |asker: &Asker, from, to| relocate::rename(asker, from, to, overwrite);
+        let job = move |asker: &OpContext, from, to| relocate::rename(asker, from, to, overwrite);
         let tell = in_event(FileVerb::Renamed, from, Some(to));
         Self::change_two(&asker, rights, (from, to), job, tell).await
     }
@@ -395,8 +395,8 @@ impl Vfs {
         let asker = self.asker(session);
         let (text, at) = (Bytes::copy_from_slice(target), link.clone());
         let sent = text.clone();
-        let job = move |asker: &Asker, place| relocate::make_link(asker, &text, place);
-        let tell = move |asker: &Asker, result: Result<VirtualPath, VfsError>| {
+        let job = move |asker: &OpContext, place| relocate::make_link(asker, &text, place);
+        let tell = move |asker: &OpContext, result: Result<VirtualPath, VfsError>| {
             let folder = result.as_ref().unwrap_or(&at).parent();
             let target = VirtualPath::resolve(&folder.unwrap_or_else(VirtualPath::root), &sent).ok();
             asker.recorded(FileVerb::Linked, &at, target.as_ref(), result.map(|_| ()))
@@ -434,7 +434,7 @@ impl Vfs {
         let place = asker.place(path)?.ok_or(VfsError::NotFound)?;
         asker.may_look(path)?;
         let job_place = place.clone();
-        let job = move |asker: &Asker| {
+        let job = move |asker: &OpContext| {
             let spot = asker.spot(job_place, true)?;
             asker.may_look(&spot.path)?;
             // A name that only a staged upload has lies on the same file system as its folder.

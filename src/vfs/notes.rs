@@ -13,8 +13,8 @@ use rustix::io::Errno;
 
 use super::handle::OpenFile;
 use super::limits::NOTE_BYTES_MAX;
-use super::local::{self, FaultPoint, told};
-use super::resolve::{Asker, Place, Spot, Standing, standing};
+use super::local::{self, FaultPoint, map_errno};
+use super::resolve::{MountRelation, MountedPath, OpContext, ResolvedPath, standing};
 use super::staged::turn;
 use super::telling::in_event;
 use super::{AttributeChange, FileType, Vfs, VfsError};
@@ -62,7 +62,7 @@ impl Vfs {
         };
         asker.may_look(path)?;
         let job_place = place.clone();
-        let job = move |asker: &Asker| {
+        let job = move |asker: &OpContext| {
             let spot = asker.spot(job_place, true)?;
             if spot.path != spot.place.path {
                 asker.may_look(&spot.path)?;
@@ -86,7 +86,7 @@ impl Vfs {
         let Some(place) = asker.place(folder)? else {
             return Ok(vec![Bytes::new(); names.len()]);
         };
-        asker.may(Operation::List, folder)?;
+        asker.authorize(Operation::List, folder)?;
         let job_place = place.clone();
         asker.run(&place, move |asker| read_all(asker, job_place, &names)).await
     }
@@ -98,7 +98,7 @@ impl Vfs {
     /// long for it.
     pub async fn set_note(&self, session: &Arc<Session>, path: &VirtualPath, note: Bytes) -> Result<(), VfsError> {
         let asker = self.asker(session);
-        let job = move |asker: &Asker, place| write(asker, place, &note);
+        let job = move |asker: &OpContext, place| write(asker, place, &note);
         let tell = in_event(FileVerb::AttributesSet, path, None);
         Self::change_one(&asker, [Operation::SetAttributes], path, job, tell).await
     }
@@ -180,7 +180,7 @@ pub(super) fn take_over(upload: &OwnedFd, folder: &OwnedFd, replaced: &[u8]) {
 }
 
 /// Any right to change something at `path` is there.
-fn may_change(asker: &Asker, path: &VirtualPath) -> Result<(), VfsError> {
+fn may_change(asker: &OpContext, path: &VirtualPath) -> Result<(), VfsError> {
     let changes = [
         Operation::Write,
         Operation::Overwrite,
@@ -191,13 +191,16 @@ fn may_change(asker: &Asker, path: &VirtualPath) -> Result<(), VfsError> {
         Operation::RemoveFolder,
         Operation::SetAttributes,
     ];
-    if changes.iter().any(|operation| asker.may(*operation, path).is_ok()) {
+    if changes
+        .iter()
+        .any(|operation| asker.authorize(*operation, path).is_ok())
+    {
         return Ok(());
     }
-    asker.may(Operation::Write, path)
+    asker.authorize(Operation::Write, path)
 }
 
-fn may_locate(asker: &Asker, path: &VirtualPath, changing: bool) -> Result<(), VfsError> {
+fn may_locate(asker: &OpContext, path: &VirtualPath, changing: bool) -> Result<(), VfsError> {
     if changing {
         may_change(asker, path)
     } else {
@@ -205,12 +208,12 @@ fn may_locate(asker: &Asker, path: &VirtualPath, changing: bool) -> Result<(), V
     }
 }
 
-fn rel_of(asker: &Asker, place: Place, changing: bool) -> Result<Option<Vec<u8>>, VfsError> {
+fn rel_of(asker: &OpContext, place: MountedPath, changing: bool) -> Result<Option<Vec<u8>>, VfsError> {
     let path = place.path.clone();
     match asker.spot(place, true) {
         // Behind a link less may be allowed than at it.
         Ok(spot) => may_locate(asker, &spot.path, changing).map(|()| Some(spot.rel)),
-        Err(VfsError::NotFound) if asker.standing(&path)? != Standing::Ordinary => Ok(None),
+        Err(VfsError::NotFound) if asker.standing(&path)? != MountRelation::Ordinary => Ok(None),
         Err(error) => Err(error),
     }
 }
@@ -243,11 +246,11 @@ fn read<P: rustix::path::Arg>(path: P, follow: bool) -> Result<Bytes, VfsError> 
         Err(Errno::NODATA | Errno::OPNOTSUPP | Errno::PERM | Errno::ACCESS | Errno::RANGE | Errno::NOENT) => {
             Ok(Bytes::new())
         }
-        Err(errno) => Err(told("reading the note of a file", errno)),
+        Err(errno) => Err(map_errno("reading the note of a file", errno)),
     }
 }
 
-fn read_all(asker: &Asker, place: Place, names: &[Bytes]) -> Result<Vec<Bytes>, VfsError> {
+fn read_all(asker: &OpContext, place: MountedPath, names: &[Bytes]) -> Result<Vec<Bytes>, VfsError> {
     let none = || vec![Bytes::new(); names.len()];
     let asked = place.path.clone();
     let access = asker.access()?;
@@ -260,7 +263,7 @@ fn read_all(asker: &Asker, place: Place, names: &[Bytes]) -> Result<Vec<Bytes>, 
     let one = |name: &Bytes| {
         let ordinary = asked
             .join(name)
-            .is_ok_and(|path| standing(&access, &path) == Standing::Ordinary);
+            .is_ok_and(|path| standing(&access, &path) == MountRelation::Ordinary);
         match path_in(&folder, name).filter(|_| ordinary) {
             Some(path) => read(path, false),
             None => Ok(Bytes::new()),
@@ -269,14 +272,14 @@ fn read_all(asker: &Asker, place: Place, names: &[Bytes]) -> Result<Vec<Bytes>, 
     names.iter().map(one).collect()
 }
 
-fn write(asker: &Asker, place: Place, note: &[u8]) -> Result<(), VfsError> {
+fn write(asker: &OpContext, place: MountedPath, note: &[u8]) -> Result<(), VfsError> {
     let spot = asker.spot(place, true)?;
     put(&open_to_set(asker, &spot)?, note)
 }
 
 fn rewrite(
-    asker: &Asker,
-    place: Place,
+    asker: &OpContext,
+    place: MountedPath,
     change: impl FnOnce(&[u8]) -> Bytes,
     times: Option<(UnixMillis, UnixMillis)>,
 ) -> Result<(), VfsError> {
@@ -306,7 +309,7 @@ fn rewrite(
 }
 
 /// Opens what is at a spot, for who may set its note.
-fn open_to_set(asker: &Asker, spot: &Spot) -> Result<OwnedFd, VfsError> {
+fn open_to_set(asker: &OpContext, spot: &ResolvedPath) -> Result<OwnedFd, VfsError> {
     asker.may_at(Operation::SetAttributes, spot)?;
     let kind = spot.seen()?.state.attributes.file_type;
     if !matches!(kind, FileType::File | FileType::Folder) {
@@ -317,7 +320,7 @@ fn open_to_set(asker: &Asker, spot: &Spot) -> Result<OwnedFd, VfsError> {
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::NOCTTY;
     spot.root
         .open_at(&spot.rel, flags, 0)
-        .map_err(|errno| told("opening the file to set its properties", errno))
+        .map_err(|errno| map_errno("opening the file to set its properties", errno))
 }
 
 fn put(file: &OwnedFd, note: &[u8]) -> Result<(), VfsError> {
@@ -339,6 +342,6 @@ fn put(file: &OwnedFd, note: &[u8]) -> Result<(), VfsError> {
         )),
         // More than this file system keeps with one file.
         Err(Errno::TOOBIG | Errno::RANGE | Errno::NOSPC) => Err(VfsError::Full),
-        Err(errno) => Err(told("setting the properties of a file", errno)),
+        Err(errno) => Err(map_errno("setting the properties of a file", errno)),
     }
 }

@@ -9,11 +9,11 @@ use rustix::fs::OFlags;
 
 use super::cached::READING;
 use super::change::refuse_mounts_at;
-use super::file::{Core, Counts};
+use super::file::{Counts, OpenFileInner};
 use super::limits::{ATTEMPTS_MAX, UPLOAD_DESCRIPTORS};
-use super::local::{self, FileState, Lies, check_reserve, state_of, told};
-use super::resolve::{Asker, Place, Spot};
-use super::right::Right;
+use super::local::{self, FileState, FsKind, check_reserve, map_errno, state_of};
+use super::resolve::{MountedPath, OpContext, ResolvedPath};
+use super::right::CachedPermission;
 use super::slots::OpenSlot;
 use super::staged::{Stage, Staged, Steps, copy, partial};
 use super::writes::Writes;
@@ -53,8 +53,8 @@ impl Vfs {
 
 /// Opens a place on the pool of its storage. Where much must be copied before, that is done first, by few of its threads.
 pub(super) async fn on_pool(
-    asker: &Asker,
-    place: &Place,
+    asker: &OpContext,
+    place: &MountedPath,
     options: &OpenOptions,
     mut slot: OpenSlot,
 ) -> Result<OpenFile, VfsError> {
@@ -62,7 +62,7 @@ pub(super) async fn on_pool(
     loop {
         let (job_place, options) = (place.clone(), options.clone());
         // A handle from the start: one that nobody takes any more ends on the pool, not on the thread that drops it.
-        let job = move |asker: &Asker| open(asker, job_place, &options, slot).map(OpenFile::new);
+        let job = move |asker: &OpContext| open(asker, job_place, &options, slot).map(OpenFile::new);
         let opened = asker.run(place, job).await;
         if attempts == ATTEMPTS_MAX || !matches!(opened, Err(VfsError::Busy(_))) {
             return opened;
@@ -74,13 +74,23 @@ pub(super) async fn on_pool(
 }
 
 /// Opens a place as `options` say; runs on the pool.
-fn open(asker: &Asker, place: Place, options: &OpenOptions, slot: OpenSlot) -> Result<Core, VfsError> {
+fn open(
+    asker: &OpContext,
+    place: MountedPath,
+    options: &OpenOptions,
+    slot: OpenSlot,
+) -> Result<OpenFileInner, VfsError> {
     let spot = asker.spot(place, !(options.create && options.exclusive))?;
     open_at(asker, spot, options, slot)
 }
 
 /// Opens what was found, or makes it; runs on the pool, or where nothing waits.
-pub(super) fn open_at(asker: &Asker, spot: Spot, options: &OpenOptions, slot: OpenSlot) -> Result<Core, VfsError> {
+pub(super) fn open_at(
+    asker: &OpContext,
+    spot: ResolvedPath,
+    options: &OpenOptions,
+    slot: OpenSlot,
+) -> Result<OpenFileInner, VfsError> {
     let storage = spot.place.storage.clone();
     let opened = open_found(asker, spot, options, slot);
     opened.inspect_err(|error| {
@@ -91,7 +101,12 @@ pub(super) fn open_at(asker: &Asker, spot: Spot, options: &OpenOptions, slot: Op
     })
 }
 
-fn open_found(asker: &Asker, spot: Spot, options: &OpenOptions, slot: OpenSlot) -> Result<Core, VfsError> {
+fn open_found(
+    asker: &OpContext,
+    spot: ResolvedPath,
+    options: &OpenOptions,
+    slot: OpenSlot,
+) -> Result<OpenFileInner, VfsError> {
     if !options.write && (options.create || options.truncate || options.append || options.exclusive) {
         return Err(VfsError::Unsupported(
             "making or emptying a file needs it opened for writing".to_owned(),
@@ -141,7 +156,12 @@ fn open_found(asker: &Asker, spot: Spot, options: &OpenOptions, slot: OpenSlot) 
 }
 
 /// Goes on with an upload in steps; `None`: its bytes are gone. Runs on the pool.
-pub(super) fn steps(asker: &Asker, spot: Spot, steps: Steps, slot: OpenSlot) -> Result<Option<Core>, VfsError> {
+pub(super) fn steps(
+    asker: &OpContext,
+    spot: ResolvedPath,
+    steps: Steps,
+    slot: OpenSlot,
+) -> Result<Option<OpenFileInner>, VfsError> {
     let options = &OpenOptions {
         write: true,
         ..OpenOptions::default()
@@ -159,20 +179,28 @@ pub(super) fn steps(asker: &Asker, spot: Spot, steps: Steps, slot: OpenSlot) -> 
 }
 
 struct Opening<'a> {
-    asker: &'a Asker,
+    asker: &'a OpContext,
     options: &'a OpenOptions,
     slot: OpenSlot,
     /// On what sort of file system; `None`: nobody has looked.
-    lies: Option<Lies>,
+    lies: Option<FsKind>,
 }
 
 impl Opening<'_> {
     /// The rights that are needed, if the account has them: for reading and for writing.
-    fn rights(&self, spot: &Spot, writes: Operation) -> Result<(Option<Right>, Option<Right>), VfsError> {
+    fn rights(
+        &self,
+        spot: &ResolvedPath,
+        writes: Operation,
+    ) -> Result<(Option<CachedPermission>, Option<CachedPermission>), VfsError> {
         self.asker.may_carry_at(spot)?;
         let right = |wanted: bool, operation: Operation| {
             wanted
-                .then(|| self.asker.may_at(operation, spot).map(|()| Right::new(operation)))
+                .then(|| {
+                    self.asker
+                        .may_at(operation, spot)
+                        .map(|()| CachedPermission::new(operation))
+                })
                 .transpose()
         };
         Ok((
@@ -182,13 +210,16 @@ impl Opening<'_> {
     }
 
     /// The rights by whichever of the two let the upload begin.
-    fn either_right(&self, spot: &Spot) -> Result<(Option<Right>, Option<Right>), VfsError> {
+    fn either_right(
+        &self,
+        spot: &ResolvedPath,
+    ) -> Result<(Option<CachedPermission>, Option<CachedPermission>), VfsError> {
         self.rights(spot, Operation::Write)
             .or_else(|error| self.rights(spot, Operation::Overwrite).map_err(|_| error))
     }
 
     /// An existing file, in place: readers see what is written at once. Not the old file of an interrupted upload.
-    fn in_place(self, mut spot: Spot) -> Result<Core, VfsError> {
+    fn in_place(self, mut spot: ResolvedPath) -> Result<OpenFileInner, VfsError> {
         let writes = if self.options.append {
             Operation::Append
         } else {
@@ -216,7 +247,7 @@ impl Opening<'_> {
     }
 
     /// Opens a file that was looked at as it is needed.
-    fn open_again(&self, spot: &Spot) -> Result<(OwnedFd, FileState), VfsError> {
+    fn open_again(&self, spot: &ResolvedPath) -> Result<(OwnedFd, FileState), VfsError> {
         let mut flags = match (self.options.read, self.options.write) {
             (true, true) => READING | OFlags::RDWR,
             (false, true) => READING | OFlags::WRONLY,
@@ -228,8 +259,8 @@ impl Opening<'_> {
         let fd = spot
             .root
             .open_at(&spot.rel, flags, 0)
-            .map_err(|errno| told("opening the file", errno))?;
-        let state = state_of(&fd).map_err(|errno| told("looking at the file", errno))?;
+            .map_err(|errno| map_errno("opening the file", errno))?;
+        let state = state_of(&fd).map_err(|errno| map_errno("looking at the file", errno))?;
         if state.attributes.file_type != FileType::File {
             return Err(VfsError::Unsupported("it is no ordinary file any more".to_owned()));
         }
@@ -237,7 +268,7 @@ impl Opening<'_> {
     }
 
     /// An existing file that is emptied: staged; the old one stays for the others until the end.
-    fn emptied(self, spot: Spot) -> Result<Core, VfsError> {
+    fn emptied(self, spot: ResolvedPath) -> Result<OpenFileInner, VfsError> {
         let rights = self.rights(&spot, Operation::Overwrite)?;
         let Attributes { mode, size, .. } = spot.seen()?.state.attributes;
         let mut core = self.staged(spot, mode, false, rights)?;
@@ -246,7 +277,7 @@ impl Opening<'_> {
     }
 
     /// A name that no finished file has.
-    fn missing(self, spot: Spot, exclusive: bool) -> Result<Core, VfsError> {
+    fn missing(self, spot: ResolvedPath, exclusive: bool) -> Result<OpenFileInner, VfsError> {
         let options = self.options;
         if !options.write {
             // Where the account is shown a partial, it is told why it cannot read it.
@@ -277,18 +308,18 @@ impl Opening<'_> {
     /// A new staged upload.
     fn staged(
         self,
-        spot: Spot,
+        spot: ResolvedPath,
         mode: u32,
         exclusive: bool,
-        rights: (Option<Right>, Option<Right>),
-    ) -> Result<Core, VfsError> {
+        rights: (Option<CachedPermission>, Option<CachedPermission>),
+    ) -> Result<OpenFileInner, VfsError> {
         check_reserve_at(&spot)?;
         let staged = Staged::create(self.asker, spot, mode, exclusive)?;
         Ok(self.core_of(staged, rights))
     }
 
     /// The session's own staged upload once more.
-    fn shared(self, spot: Spot, staged: Arc<Staged>) -> Result<Core, VfsError> {
+    fn shared(self, spot: ResolvedPath, staged: Arc<Staged>) -> Result<OpenFileInner, VfsError> {
         let rights = self.either_right(&spot)?;
         if self.options.write {
             staged.add_writer();
@@ -296,7 +327,11 @@ impl Opening<'_> {
         Ok(self.core_of(staged, rights))
     }
 
-    fn core_of(self, staged: Arc<Staged>, rights: (Option<Right>, Option<Right>)) -> Core {
+    fn core_of(
+        self,
+        staged: Arc<Staged>,
+        rights: (Option<CachedPermission>, Option<CachedPermission>),
+    ) -> OpenFileInner {
         let (place, path) = {
             let state = staged.read();
             (state.place.clone(), state.path.clone())
@@ -307,18 +342,18 @@ impl Opening<'_> {
 
     fn core(
         mut self,
-        place: Place,
+        place: MountedPath,
         path: crate::path::VirtualPath,
         fd: Arc<OwnedFd>,
-        (reads, writes): (Option<Right>, Option<Right>),
+        (reads, writes): (Option<CachedPermission>, Option<CachedPermission>),
         staged: Option<Arc<Staged>>,
-    ) -> Core {
+    ) -> OpenFileInner {
         // Asked here, where it may wait: later it is needed where nothing may.
         let lies = self.lies.or_else(|| local::lies(&*fd));
         if staged.is_some() {
             self.slot.holds(UPLOAD_DESCRIPTORS);
         }
-        Core {
+        OpenFileInner {
             asker: self.asker.to_keep(),
             place,
             path,
@@ -337,7 +372,7 @@ impl Opening<'_> {
     }
 }
 
-fn check_reserve_at(spot: &Spot) -> Result<(), VfsError> {
+fn check_reserve_at(spot: &ResolvedPath) -> Result<(), VfsError> {
     let reserve = spot.place.storage.spec.reserve.0;
     if reserve == 0 {
         return Ok(());

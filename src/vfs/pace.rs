@@ -64,7 +64,7 @@ enum Whose {
 
 /// All buckets of this node.
 #[derive(Default)]
-pub(super) struct Pace(Mutex<Buckets>);
+pub(super) struct RateLimiter(Mutex<Buckets>);
 
 #[derive(Default)]
 struct Buckets {
@@ -132,7 +132,7 @@ impl Paid {
 
 /// A call that wants to pass.
 struct Call {
-    pace: Arc<Pace>,
+    pace: Arc<RateLimiter>,
     view: ViewSource,
     session: Arc<Session>,
     direction: Direction,
@@ -181,7 +181,7 @@ impl Call {
     }
 }
 
-impl Pace {
+impl RateLimiter {
     /// Waits until `bytes` may pass. Calls that are to stay in order come one after the other.
     pub(super) async fn pass(
         self: &Arc<Self>,
@@ -296,7 +296,7 @@ mod tests {
 
     #[test]
     fn buckets_that_nobody_uses_are_dropped() {
-        let pace = Pace::default();
+        let pace = RateLimiter::default();
         for number in 0..1_000 {
             pace.bucket(Whose::Session(SessionId(number)), Direction::Up, 1_000);
         }
@@ -305,7 +305,7 @@ mod tests {
 
     #[test]
     fn a_line_in_which_somebody_has_the_turn_stays_the_only_one() {
-        let pace = Pace::default();
+        let pace = RateLimiter::default();
         let whose = || Whose::Session(SessionId(0));
         let line = || pace.bucket(whose(), Direction::Up, 1_000).line.clone();
         let turn = line().try_lock_owned().unwrap();

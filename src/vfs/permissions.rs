@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use super::FileType;
-use super::resolve::{Standing, may, standing};
+use super::resolve::{MountRelation, authorize, standing};
 use crate::access::{Access, may_move_folder};
 use crate::catalog::Operation;
 use crate::ids::Name;
@@ -21,10 +21,10 @@ impl Permissions {
     /// Whether `operation` may be done at `path`. Mounts, and folders that lead to them, cannot be moved or removed.
     pub fn allow(&self, operation: Operation, path: &VirtualPath) -> bool {
         let fixed = [Operation::Rename, Operation::Delete, Operation::RemoveFolder].contains(&operation);
-        if fixed && standing(&self.access, path) != Standing::Ordinary {
+        if fixed && standing(&self.access, path) != MountRelation::Ordinary {
             return false;
         }
-        may(&self.access, operation, path).is_ok()
+        authorize(&self.access, operation, path).is_ok()
     }
 
     /// Whether `operation` may be done to something in `folder` or deeper, as far as grants tell it without names.
@@ -46,7 +46,7 @@ impl Permissions {
             FileType::Folder => may_move_folder(&self.access, from, to),
             _ => ends
                 .iter()
-                .all(|path| self.access.may_carry(&self.service, path).is_ok()),
+                .all(|path| self.access.check_file_filters(&self.service, path).is_ok()),
         };
         taken && ends.iter().all(|path| self.allow(Operation::Rename, path))
     }
@@ -58,7 +58,7 @@ impl Permissions {
 
     /// Whether `operation` may be done to a file at `path`: by its right, and by the limits on files.
     pub fn carries(&self, operation: Operation, path: &VirtualPath) -> bool {
-        self.allow(operation, path) && self.access.may_carry(&self.service, path).is_ok()
+        self.allow(operation, path) && self.access.check_file_filters(&self.service, path).is_ok()
     }
 
     /// Whether patterns have a say: to ask for each name of a large folder then takes its time.

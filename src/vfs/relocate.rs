@@ -10,8 +10,8 @@ use rustix::fs::AtFlags;
 use rustix::io::Errno;
 
 use super::change::{own_upload, refuse_mounts};
-use super::local::{FaultPoint, is_staging, link_text, rename_no_replace, told};
-use super::resolve::{Asker, Place, Spot};
+use super::local::{FaultPoint, is_staging, link_text, map_errno, rename_no_replace};
+use super::resolve::{MountedPath, OpContext, ResolvedPath};
 use super::staged::aside::remove_if;
 use super::staged::{follow, partial};
 use super::{FileType, VfsError};
@@ -20,7 +20,7 @@ use crate::catalog::Operation;
 use crate::path::{PATH_BYTES_MAX, VirtualPath};
 
 /// Moves a file, a link or a folder.
-pub(super) fn rename(asker: &Asker, from: Place, to: Place, overwrite: bool) -> Result<(), VfsError> {
+pub(super) fn rename(asker: &OpContext, from: MountedPath, to: MountedPath, overwrite: bool) -> Result<(), VfsError> {
     let refuse_mount = |path: &VirtualPath| refuse_mounts(asker, path, VfsError::Denied(Operation::Rename));
     refuse_mount(&from.path)?;
     refuse_mount(&to.path)?;
@@ -82,7 +82,7 @@ pub(super) fn rename(asker: &Asker, from: Place, to: Place, overwrite: bool) -> 
 
 /// The session has emptied a file and then given it another name: the old content, which is there until the upload ends,
 /// has none any more. What came in its place meanwhile stays.
-fn remove_old(asker: &Asker, from: &Spot, staging: &OwnedFd, old: (u64, u64)) -> Result<(), VfsError> {
+fn remove_old(asker: &OpContext, from: &ResolvedPath, staging: &OwnedFd, old: (u64, u64)) -> Result<(), VfsError> {
     let there = (from.folder()?, from.rel.as_slice());
     if remove_if(&asker.inner, there, staging, |there| there.identity == old)? {
         asker.keep_entry(from)?;
@@ -90,7 +90,7 @@ fn remove_old(asker: &Asker, from: &Spot, staging: &OwnedFd, old: (u64, u64)) ->
     Ok(())
 }
 
-fn move_on_disk(asker: &Asker, from: &Spot, to: &Spot, overwrite: bool) -> Result<(), VfsError> {
+fn move_on_disk(asker: &OpContext, from: &ResolvedPath, to: &ResolvedPath, overwrite: bool) -> Result<(), VfsError> {
     let (source, target) = (from.folder()?, to.folder()?);
     asker.inner.faults.check(FaultPoint::Rename)?;
     let may_replace = overwrite && asker.may_at(Operation::Overwrite, to).is_ok();
@@ -107,7 +107,7 @@ fn move_on_disk(asker: &Asker, from: &Spot, to: &Spot, overwrite: bool) -> Resul
         Err(Errno::INVAL) => {
             return Err(VfsError::Unsupported("a folder cannot be moved into itself".to_owned()));
         }
-        Err(errno) => return Err(told("renaming", errno)),
+        Err(errno) => return Err(map_errno("renaming", errno)),
     }
     if is_folder(from) {
         follow::follow(asker, from, to);
@@ -121,12 +121,12 @@ fn move_on_disk(asker: &Asker, from: &Spot, to: &Spot, overwrite: bool) -> Resul
     asker.keep_entry(from)
 }
 
-fn is_folder(spot: &Spot) -> bool {
+fn is_folder(spot: &ResolvedPath) -> bool {
     matches!(&spot.seen, Some(seen) if seen.state.attributes.file_type == FileType::Folder)
 }
 
 /// A folder with a denial below it that would not hold at the target alike stays where it is.
-fn refuse_guarded(asker: &Asker, from: &Spot, to: &Spot) -> Result<(), VfsError> {
+fn refuse_guarded(asker: &OpContext, from: &ResolvedPath, to: &ResolvedPath) -> Result<(), VfsError> {
     if !is_folder(from) {
         return Ok(());
     }
@@ -141,7 +141,7 @@ fn refuse_guarded(asker: &Asker, from: &Spot, to: &Spot) -> Result<(), VfsError>
 }
 
 /// A file keeps a name that may be carried, before and after: else a new name would be a way round the limits.
-fn refuse_untaken(asker: &Asker, from: &Spot, to: &Spot) -> Result<(), VfsError> {
+fn refuse_untaken(asker: &OpContext, from: &ResolvedPath, to: &ResolvedPath) -> Result<(), VfsError> {
     match &from.seen {
         Some(seen) if seen.state.attributes.file_type == FileType::Folder => Ok(()),
         _ => asker.may_carry_at(from).and_then(|()| asker.may_carry_at(to)),
@@ -150,7 +150,7 @@ fn refuse_untaken(asker: &Asker, from: &Spot, to: &Spot) -> Result<(), VfsError>
 
 /// Gives a file a second name. Under it another grant decides, so every right to change the content that the new
 /// folder may give must be held at the existing name already; else links and read would become a way to write.
-pub(super) fn make_hard_link(asker: &Asker, existing: Place, link: Place) -> Result<(), VfsError> {
+pub(super) fn make_hard_link(asker: &OpContext, existing: MountedPath, link: MountedPath) -> Result<(), VfsError> {
     refuse_mounts(asker, &link.path, VfsError::Exists)?;
     let existing = asker.spot(existing, false)?;
     let link = asker.spot(link, false)?;
@@ -185,12 +185,12 @@ pub(super) fn make_hard_link(asker: &Asker, existing: Place, link: Place) -> Res
     }
     let (source, target) = (existing.folder()?, link.folder()?);
     rustix::fs::linkat(source, existing.name(), target, link.name(), AtFlags::empty())
-        .map_err(|errno| told("linking", errno))?;
+        .map_err(|errno| map_errno("linking", errno))?;
     asker.keep_entry(&link)
 }
 
 /// Makes a symbolic link; gives where it really lies, behind the links that led there.
-pub(super) fn make_link(asker: &Asker, target: &[u8], link: Place) -> Result<VirtualPath, VfsError> {
+pub(super) fn make_link(asker: &OpContext, target: &[u8], link: MountedPath) -> Result<VirtualPath, VfsError> {
     refuse_mounts(asker, &link.path, VfsError::Exists)?;
     let spot = asker.spot(link, false)?;
     asker.may_at(Operation::Links, &spot)?;
@@ -203,25 +203,25 @@ pub(super) fn make_link(asker: &Asker, target: &[u8], link: Place) -> Result<Vir
     let text = relative_text(
         asker,
         target,
-        &Place {
+        &MountedPath {
             path: spot.path.clone(),
             ..spot.place.clone()
         },
     )?;
-    rustix::fs::symlinkat(text.as_slice(), spot.folder()?, spot.name()).map_err(|errno| told("linking", errno))?;
+    rustix::fs::symlinkat(text.as_slice(), spot.folder()?, spot.name()).map_err(|errno| map_errno("linking", errno))?;
     asker.keep_entry(&spot)?;
     Ok(spot.path)
 }
 
 /// Where a symbolic link points, as relative text; a link that leaves its mount tells nothing.
-pub(super) fn read_link(asker: &Asker, place: Place) -> Result<Bytes, VfsError> {
+pub(super) fn read_link(asker: &OpContext, place: MountedPath) -> Result<Bytes, VfsError> {
     let spot = asker.spot(place, false)?;
     asker.may_look(&spot.path)?;
     let seen = spot.seen()?;
     if seen.state.attributes.file_type != FileType::Link {
         return Err(VfsError::Unsupported("it is no symbolic link".to_owned()));
     }
-    let text = link_text(&seen.fd).map_err(|errno| told("reading the link", errno))?;
+    let text = link_text(&seen.fd).map_err(|errno| map_errno("reading the link", errno))?;
     let mut place = spot.place;
     place.path = spot.path;
     if text.first() == Some(&b'/') {
@@ -232,7 +232,7 @@ pub(super) fn read_link(asker: &Asker, place: Place) -> Result<Bytes, VfsError> 
 }
 
 /// The text that is stored for a link to `target`: relative, and not out of the mount.
-fn relative_text(asker: &Asker, target: &[u8], link: &Place) -> Result<Vec<u8>, VfsError> {
+fn relative_text(asker: &OpContext, target: &[u8], link: &MountedPath) -> Result<Vec<u8>, VfsError> {
     if target.is_empty() || target.len() > PATH_BYTES_MAX || target.contains(&0) {
         return Err(VfsError::InvalidName("the target of the link is no path".to_owned()));
     }

@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use super::local::{Real, Root, STAGING, Seen, is_staging, join, real_path, split};
+use super::local::{Real, Root, STAGING, StatHandle, is_staging, join, real_path, split};
 use super::staged::held::Holder;
-use super::staged::unseen::Unseen;
+use super::staged::unseen::StagedDir;
 use super::{Inner, VfsError};
 use crate::access::{Access, Decision};
 use crate::catalog::{Mount, Object, Operation, Storage, View};
@@ -21,11 +21,11 @@ use crate::session::{CloseReason, Session};
 
 /// One session at the door, with one thing that it wants.
 #[derive(Clone)]
-pub(super) struct Asker {
+pub(super) struct OpContext {
     pub(super) inner: Arc<Inner>,
     pub(super) session: Arc<Session>,
     /// The folder that it fills before anybody sees it.
-    pub(super) unseen: Option<Arc<Unseen>>,
+    pub(super) unseen: Option<Arc<StagedDir>>,
     /// What is spoken, and by whom, for events.
     pub(super) protocol: &'static str,
     pub(super) peer: SocketAddr,
@@ -38,7 +38,7 @@ pub(super) struct Asker {
 
 /// Where a virtual path lies; the disk was not asked yet.
 #[derive(Clone)]
-pub(super) struct Place {
+pub(super) struct MountedPath {
     pub(super) path: VirtualPath,
     pub(super) storage: Arc<Object<Storage>>,
     /// Where the mount is seen.
@@ -47,7 +47,7 @@ pub(super) struct Place {
     pub(super) folder: VirtualPath,
 }
 
-impl Place {
+impl MountedPath {
     /// The mount's folder, relative to the storage's root.
     pub(super) fn folder_rel(&self) -> &[u8] {
         &self.folder.as_bytes()[1..]
@@ -82,22 +82,28 @@ impl Place {
 }
 
 /// A place that was looked at on the disk, with the path that goes through no link.
-pub(super) struct Spot {
+pub(super) struct ResolvedPath {
     pub(super) root: Root,
-    pub(super) place: Place,
+    pub(super) place: MountedPath,
     /// Relative to the storage's root.
     pub(super) rel: Vec<u8>,
     /// The same as the account sees it; differs from the path asked for where a link was followed.
     pub(super) path: VirtualPath,
-    pub(super) seen: Option<Seen>,
+    pub(super) seen: Option<StatHandle>,
     /// What was seen is open for reading.
     pub(super) opened: bool,
     /// The folder that holds it, once it was opened.
     folder: OnceCell<OwnedFd>,
 }
 
-impl Spot {
-    pub(super) fn new(root: Root, place: Place, rel: Vec<u8>, path: VirtualPath, seen: Option<Seen>) -> Self {
+impl ResolvedPath {
+    pub(super) fn new(
+        root: Root,
+        place: MountedPath,
+        rel: Vec<u8>,
+        path: VirtualPath,
+        seen: Option<StatHandle>,
+    ) -> Self {
         Self {
             root,
             place,
@@ -129,14 +135,14 @@ impl Spot {
     }
 
     /// What is there, or [`VfsError::NotFound`].
-    pub(super) fn seen(&self) -> Result<&Seen, VfsError> {
+    pub(super) fn seen(&self) -> Result<&StatHandle, VfsError> {
         self.seen.as_ref().ok_or(VfsError::NotFound)
     }
 }
 
 /// What a path is to the tree of mounts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum MountRelation {
     /// A mount's own folder.
     MountPoint,
     /// A folder above a mount.
@@ -146,23 +152,23 @@ pub(super) enum Standing {
 }
 
 /// What `path` is to the tree of mounts.
-pub(super) fn standing(access: &Access, path: &VirtualPath) -> Standing {
-    let mut standing = Standing::Ordinary;
+pub(super) fn standing(access: &Access, path: &VirtualPath) -> MountRelation {
+    let mut standing = MountRelation::Ordinary;
     if path.is_root() {
-        return Standing::MountPoint;
+        return MountRelation::MountPoint;
     }
     for mount in access.mounts() {
         if mount.path == *path {
-            return Standing::MountPoint;
+            return MountRelation::MountPoint;
         }
         if mount.path.is_within(path) {
-            standing = Standing::LeadsToMount;
+            standing = MountRelation::LeadsToMount;
         }
     }
     standing
 }
 
-impl Asker {
+impl OpContext {
     pub(super) fn new(
         inner: Arc<Inner>,
         session: Arc<Session>,
@@ -191,7 +197,7 @@ impl Asker {
     }
 
     /// The folder that nobody sees yet, where `path` is its own or lies in it.
-    pub(super) fn unseen_at(&self, path: &VirtualPath) -> Option<&Arc<Unseen>> {
+    pub(super) fn unseen_at(&self, path: &VirtualPath) -> Option<&Arc<StagedDir>> {
         self.unseen.as_ref().filter(|unseen| unseen.holds(path))
     }
 
@@ -246,23 +252,23 @@ impl Asker {
     }
 
     /// What `path` is to the tree of mounts now.
-    pub(super) fn standing(&self, path: &VirtualPath) -> Result<Standing, VfsError> {
+    pub(super) fn standing(&self, path: &VirtualPath) -> Result<MountRelation, VfsError> {
         let access = self.access()?;
         Ok(standing(&access, path))
     }
 
     /// Whether the limits on files let one of this path in and out.
-    pub(super) fn may_carry(&self, access: &Access, path: &VirtualPath) -> Result<(), VfsError> {
+    pub(super) fn check_file_filters(&self, access: &Access, path: &VirtualPath) -> Result<(), VfsError> {
         access
-            .may_carry(&self.session.service, path)
+            .check_file_filters(&self.session.service, path)
             .map_err(|error| VfsError::NotTaken(error.to_string()))
     }
 
     /// The same for a spot: for the path asked for, and for the one behind a link too.
-    pub(super) fn may_carry_at(&self, spot: &Spot) -> Result<(), VfsError> {
+    pub(super) fn may_carry_at(&self, spot: &ResolvedPath) -> Result<(), VfsError> {
         let access = self.access()?;
-        self.may_carry(&access, &spot.place.path)?;
-        self.may_carry(&access, &spot.path)
+        self.check_file_filters(&access, &spot.place.path)?;
+        self.check_file_filters(&access, &spot.path)
     }
 
     /// Refuses a file of `size` bytes where the limits on uploads do not let it become as large.
@@ -274,13 +280,13 @@ impl Asker {
     }
 
     /// Decides one operation on one path on the latest view.
-    pub(super) fn may(&self, operation: Operation, path: &VirtualPath) -> Result<(), VfsError> {
+    pub(super) fn authorize(&self, operation: Operation, path: &VirtualPath) -> Result<(), VfsError> {
         let access = self.access()?;
-        may(&access, operation, path)
+        authorize(&access, operation, path)
     }
 
     /// Where `path` lies; `None`: in no mount.
-    pub(super) fn place(&self, path: &VirtualPath) -> Result<Option<Place>, VfsError> {
+    pub(super) fn place(&self, path: &VirtualPath) -> Result<Option<MountedPath>, VfsError> {
         let access = self.access()?;
         if path.components().any(is_staging) {
             return Err(VfsError::InvalidName(format!(
@@ -296,11 +302,11 @@ impl Asker {
 
     /// Where `path` lies, if `operation` may be done there. A path in no mount is denied where folders lead to
     /// mounts, and not found elsewhere.
-    pub(super) fn permitted(&self, operation: Operation, path: &VirtualPath) -> Result<Place, VfsError> {
+    pub(super) fn permitted(&self, operation: Operation, path: &VirtualPath) -> Result<MountedPath, VfsError> {
         let access = self.access()?;
         match self.place(path)? {
-            Some(place) => may(&access, operation, path).map(|()| place),
-            None if standing(&access, path) == Standing::Ordinary => Err(self.outside(&access, path)),
+            Some(place) => authorize(&access, operation, path).map(|()| place),
+            None if standing(&access, path) == MountRelation::Ordinary => Err(self.outside(&access, path)),
             None => Err(VfsError::Denied(operation)),
         }
     }
@@ -309,7 +315,7 @@ impl Asker {
     fn outside(&self, access: &Access, path: &VirtualPath) -> VfsError {
         let parent = path.parent().unwrap_or_else(VirtualPath::root);
         match standing(access, &parent) {
-            Standing::Ordinary => VfsError::NotFound,
+            MountRelation::Ordinary => VfsError::NotFound,
             _ => VfsError::Denied(Operation::Write),
         }
     }
@@ -321,13 +327,13 @@ impl Asker {
             return Err(VfsError::BeyondToken(Operation::List));
         }
         let parent = path.parent().unwrap_or_else(VirtualPath::root);
-        let lists = may(&access, Operation::List, &parent).is_ok();
+        let lists = authorize(&access, Operation::List, &parent).is_ok();
         let any = || {
             Operation::ALL
                 .into_iter()
-                .any(|operation| may(&access, operation, path).is_ok())
+                .any(|operation| authorize(&access, operation, path).is_ok())
         };
-        if lists || standing(&access, path) != Standing::Ordinary || any() {
+        if lists || standing(&access, path) != MountRelation::Ordinary || any() {
             Ok(())
         } else {
             Err(VfsError::Denied(Operation::List))
@@ -337,7 +343,7 @@ impl Asker {
     /// Whether `path` may be opened, `wanted` being Read or Write, as far as that is known before anybody looks at what
     /// is there. Who may not look at it learns nothing from a refusal: it is the same whatever has the name.
     pub(super) fn may_open(&self, wanted: Operation, path: &VirtualPath) -> Result<(), VfsError> {
-        match self.may(wanted, path) {
+        match self.authorize(wanted, path) {
             // Which right a write takes shows on the disk.
             Err(_) if wanted == Operation::Write && self.may_look(path).is_ok() => Ok(()),
             judged => judged,
@@ -345,13 +351,13 @@ impl Asker {
     }
 
     /// Looks at a place on the disk; runs on the pool. The mount's folder is made where it is missing.
-    pub(super) fn spot(&self, place: Place, follow: bool) -> Result<Spot, VfsError> {
+    pub(super) fn spot(&self, place: MountedPath, follow: bool) -> Result<ResolvedPath, VfsError> {
         let spot = self.find(place, follow)?;
         self.inner.check_names(&spot.root, &spot.place.storage, &spot.rel)?;
         Ok(spot)
     }
 
-    fn find(&self, place: Place, follow: bool) -> Result<Spot, VfsError> {
+    fn find(&self, place: MountedPath, follow: bool) -> Result<ResolvedPath, VfsError> {
         let root = self.root(&place)?;
         if let Some(unseen) = self.unseen_at(&place.path) {
             return unseen.spot(self, root, place);
@@ -366,7 +372,7 @@ impl Asker {
             Ok(real) => real.seen.is_none(),
             Err(error) => *error == VfsError::NotFound,
         };
-        let is_mounted = |root: &Root| matches!(root.look(place.folder_rel()), Ok(Some(_)));
+        let is_mounted = |root: &Root| matches!(root.lstat(place.folder_rel()), Ok(Some(_)));
         if missing && !place.folder.is_root() && !is_mounted(&root) {
             root.make_all(place.folder_rel(), MOUNT_FOLDER_MODE, |folder| {
                 self.keep_entries(&place.storage, folder)
@@ -380,16 +386,16 @@ impl Asker {
             self.behind_link(&place, &below)?
         };
         let rel = join(place.folder_rel(), &below);
-        Ok(Spot::new(root, place, rel, path, seen))
+        Ok(ResolvedPath::new(root, place, rel, path, seen))
     }
 
     /// Opens the root of a place's storage; a missing one marks the storage.
-    pub(super) fn root(&self, place: &Place) -> Result<Root, VfsError> {
+    pub(super) fn root(&self, place: &MountedPath) -> Result<Root, VfsError> {
         self.inner.root(&place.storage)
     }
 
     /// The virtual path behind a link; it must lie in the same mount.
-    fn behind_link(&self, place: &Place, below: &[u8]) -> Result<VirtualPath, VfsError> {
+    fn behind_link(&self, place: &MountedPath, below: &[u8]) -> Result<VirtualPath, VfsError> {
         let path = VirtualPath::resolve(&place.at, below).map_err(|error| VfsError::InvalidName(error.to_string()))?;
         match self.access()?.mount_of(&path) {
             Some(mount) if mount.path == place.at => Ok(path),
@@ -398,11 +404,11 @@ impl Asker {
     }
 
     /// Decides on the path asked for, and on the one behind a link too.
-    pub(super) fn may_at(&self, operation: Operation, spot: &Spot) -> Result<(), VfsError> {
+    pub(super) fn may_at(&self, operation: Operation, spot: &ResolvedPath) -> Result<(), VfsError> {
         let access = self.access()?;
-        may(&access, operation, &spot.place.path)?;
+        authorize(&access, operation, &spot.place.path)?;
         if spot.path != spot.place.path {
-            may(&access, operation, &spot.path)?;
+            authorize(&access, operation, &spot.path)?;
         }
         Ok(())
     }
@@ -410,7 +416,7 @@ impl Asker {
     /// Runs `job` on the pool of a place's storage.
     pub(super) async fn run<T: Send + 'static>(
         &self,
-        place: &Place,
+        place: &MountedPath,
         job: impl FnOnce(&Self) -> Result<T, VfsError> + Send + 'static,
     ) -> Result<T, VfsError> {
         let asker = self.clone();
@@ -422,7 +428,7 @@ impl Asker {
 const MOUNT_FOLDER_MODE: u32 = 0o750;
 
 /// The place of `path` in `mount`.
-pub(super) fn place_in(view: &View, mount: &Mount, path: &VirtualPath) -> Result<Place, VfsError> {
+pub(super) fn place_in(view: &View, mount: &Mount, path: &VirtualPath) -> Result<MountedPath, VfsError> {
     let Some(storage) = view.storages.get(mount.storage.name()) else {
         return Err(VfsError::Io(format!(
             "the storage `{}` of this folder does not exist",
@@ -435,7 +441,7 @@ pub(super) fn place_in(view: &View, mount: &Mount, path: &VirtualPath) -> Result
             mount.path
         )));
     }
-    Ok(Place {
+    Ok(MountedPath {
         path: path.clone(),
         storage: storage.clone(),
         at: mount.path.clone(),
@@ -444,7 +450,7 @@ pub(super) fn place_in(view: &View, mount: &Mount, path: &VirtualPath) -> Result
 }
 
 /// The decision as a result.
-pub(super) fn may(access: &Access, operation: Operation, path: &VirtualPath) -> Result<(), VfsError> {
+pub(super) fn authorize(access: &Access, operation: Operation, path: &VirtualPath) -> Result<(), VfsError> {
     match access.decide(operation, path) {
         Decision::Allow => Ok(()),
         Decision::BeyondToken => Err(VfsError::BeyondToken(operation)),

@@ -7,14 +7,14 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering}
 use parking_lot::Mutex;
 
 use super::VfsError;
-use super::file::Core;
+use super::file::OpenFileInner;
 use super::pace::{Direction, Paid, rates};
 use crate::access::Access;
 use crate::catalog::Operation;
 
 /// A right that an open file needs, with the view's revision on which it was judged last, and what that view said
 /// besides.
-pub(super) struct Right {
+pub(super) struct CachedPermission {
     operation: Operation,
     /// Revision plus one; 0: not judged yet.
     judged: AtomicU64,
@@ -32,7 +32,7 @@ pub(super) struct Right {
     line: tokio::sync::Mutex<()>,
 }
 
-impl Right {
+impl CachedPermission {
     pub(super) fn new(operation: Operation) -> Self {
         Self {
             operation,
@@ -74,9 +74,9 @@ impl Drop for Waiting<'_> {
     }
 }
 
-impl Core {
+impl OpenFileInner {
     /// The session, the account and the right are still good. Judged anew only on a new view.
-    pub(super) fn judge(&self, right: Option<&Right>) -> Result<(), VfsError> {
+    pub(super) fn judge(&self, right: Option<&CachedPermission>) -> Result<(), VfsError> {
         let asker = &self.asker;
         asker.session.check().map_err(VfsError::Revoked)?;
         let Some(right) = right else {
@@ -92,7 +92,7 @@ impl Core {
     }
 
     /// Judges a right on what the account has in one view, and notes what that view says besides.
-    pub(super) fn judge_on(&self, access: &Access, right: &Right) -> Result<(), VfsError> {
+    pub(super) fn judge_on(&self, access: &Access, right: &CachedPermission) -> Result<(), VfsError> {
         let asker = &self.asker;
         // While the upload is being published by another handle, where it began is judged: nobody waits here.
         let target = self.staged.as_ref().and_then(|staged| staged.target_now());
@@ -103,8 +103,8 @@ impl Core {
         place.check_mounted(access, right.operation)?;
         let behind_link = Some(path).filter(|path| **path != place.path);
         for path in [Some(&place.path), behind_link].into_iter().flatten() {
-            super::resolve::may(access, right.operation, path)?;
-            asker.may_carry(access, path)?;
+            super::resolve::authorize(access, right.operation, path)?;
+            asker.check_file_filters(access, path)?;
         }
         let service = &asker.session.service;
         let max = access.max_upload_size(service).unwrap_or(u64::MAX);

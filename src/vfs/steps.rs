@@ -11,11 +11,11 @@ use parking_lot::Mutex;
 use rustix::fs::{Mode, OFlags};
 
 use super::change::refuse_mounts_at;
-use super::file::Core;
+use super::file::OpenFileInner;
 use super::limits::{ATTEMPTS_MAX, STEP_UPLOADS_MAX, STEPS_KEPT_MAX};
-use super::local::{check_reserve, state_of, told};
+use super::local::{check_reserve, map_errno, state_of};
 use super::open::{self, FILE_MODE};
-use super::resolve::{Asker, Place, Spot, place_in};
+use super::resolve::{MountedPath, OpContext, ResolvedPath, place_in};
 use super::slots::OpenSlot;
 use super::staged::record::{self, Locked, Looked, Record};
 use super::staged::{StagedName, Steps, Target, copy, own_staging_folder, partial, random, staging_folder};
@@ -58,7 +58,7 @@ pub struct UploadState {
 
 /// An upload in steps in the hands of one request; nobody else goes on with it meanwhile, on any node. Dropped, what
 /// came is kept.
-pub struct StepUpload {
+pub struct ResumableUpload {
     file: OpenFile,
     state: UploadState,
     record: Record,
@@ -66,7 +66,7 @@ pub struct StepUpload {
 
 /// Where an upload was found: its storage by one of the account's own places on it.
 struct Shelf {
-    place: Place,
+    place: MountedPath,
     id: u128,
 }
 
@@ -108,7 +108,11 @@ impl Vfs {
     ///
     /// # Errors
     /// As [`steps`](Self::steps), and as [`open`](Self::open).
-    pub async fn go_on_with_steps(&self, session: &Arc<Session>, id: u128) -> Result<Option<StepUpload>, VfsError> {
+    pub async fn go_on_with_steps(
+        &self,
+        session: &Arc<Session>,
+        id: u128,
+    ) -> Result<Option<ResumableUpload>, VfsError> {
         let asker = self.asker(session);
         let mut attempts = 1;
         loop {
@@ -145,7 +149,7 @@ impl Vfs {
     }
 }
 
-impl StepUpload {
+impl ResumableUpload {
     /// Where it stood when it was taken.
     pub fn state(&self) -> &UploadState {
         &self.state
@@ -183,7 +187,7 @@ impl StepUpload {
     /// # Errors
     /// The upload was taken over, or the storage failed.
     pub async fn cut(&self, size: u64) -> Result<(), VfsError> {
-        self.file.go_on_at(size).await
+        self.file.resume_at(size).await
     }
 
     /// Lets go of it: what came is on stable storage when this answers, and anyone of the account may go on.
@@ -248,7 +252,7 @@ impl StepUpload {
 }
 
 /// Puts a new record in the place of the old one; the lock goes over to it.
-fn rewrite(core: &Core, next: &Record) -> Result<(), VfsError> {
+fn rewrite(core: &OpenFileInner, next: &Record) -> Result<(), VfsError> {
     let Some(staged) = &core.staged else {
         return Err(VfsError::NotFound);
     };
@@ -261,7 +265,7 @@ fn rewrite(core: &Core, next: &Record) -> Result<(), VfsError> {
     Ok(())
 }
 
-async fn begin(asker: &Asker, new: &NewUpload) -> Result<u128, VfsError> {
+async fn begin(asker: &OpContext, new: &NewUpload) -> Result<u128, VfsError> {
     let Some(place) = asker.place(&new.path)? else {
         return asker
             .permitted(Operation::Write, &new.path)
@@ -271,12 +275,12 @@ async fn begin(asker: &Asker, new: &NewUpload) -> Result<u128, VfsError> {
     let mut id = [0; 16];
     aws_lc_rs::rand::fill(&mut id).map_err(|_| VfsError::Io("no random numbers for an upload".to_owned()))?;
     let (id, new, job_place) = (u128::from_be_bytes(id), new.clone(), place.clone());
-    let job = move |asker: &Asker| make(asker, job_place, &new, id);
+    let job = move |asker: &OpContext| make(asker, job_place, &new, id);
     asker.run(&place, job).await.map(|()| id)
 }
 
 /// Judges a new upload and makes its empty staged file, kept, and its record; runs on the pool.
-fn make(asker: &Asker, place: Place, new: &NewUpload, id: u128) -> Result<(), VfsError> {
+fn make(asker: &OpContext, place: MountedPath, new: &NewUpload, id: u128) -> Result<(), VfsError> {
     let spot = asker.spot(place, true)?;
     asker.may_open(Operation::Write, &spot.path)?;
     refuse_mounts_at(asker, &spot, VfsError::IsFolder)?;
@@ -299,7 +303,7 @@ fn make(asker: &Asker, place: Place, new: &NewUpload, id: u128) -> Result<(), Vf
     let reserve = spot.place.storage.spec.reserve.0;
     check_reserve(&spot.root.folder(b"")?, reserve.saturating_add(length))?;
     let folder = own_staging_folder(asker, &spot)?;
-    let identity = |fd: &OwnedFd| state_of(fd).map_err(|errno| told("looking at the folder", errno));
+    let identity = |fd: &OwnedFd| state_of(fd).map_err(|errno| map_errno("looking at the folder", errno));
     if identity(&folder)?.identity.0 != identity(spot.folder()?)?.identity.0 {
         return Err(VfsError::Unsupported(
             "this folder is another file system than its storage's root: make it a storage of its own".to_owned(),
@@ -322,7 +326,7 @@ fn make(asker: &Asker, place: Place, new: &NewUpload, id: u128) -> Result<(), Vf
     let flags = OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     rustix::fs::openat(&folder, name.to_bytes(), flags, Mode::from_raw_mode(FILE_MODE))
         .and_then(rustix::fs::fsync)
-        .map_err(|errno| told("making the staged file", errno))?;
+        .map_err(|errno| map_errno("making the staged file", errno))?;
     match record::write(&folder, id, &record) {
         Ok(_) => Ok(()),
         Err(error) => {
@@ -334,9 +338,9 @@ fn make(asker: &Asker, place: Place, new: &NewUpload, id: u128) -> Result<(), Vf
 
 /// Runs `job` where the upload is; `None`: somebody has it.
 async fn on_shelf<T: Send + 'static>(
-    asker: &Asker,
+    asker: &OpContext,
     id: u128,
-    job: impl FnOnce(&Asker, &Shelf) -> Result<Option<T>, VfsError> + Send + 'static,
+    job: impl FnOnce(&OpContext, &Shelf) -> Result<Option<T>, VfsError> + Send + 'static,
 ) -> Result<Option<T>, VfsError> {
     let mut failed = None;
     for place in shelves(asker)? {
@@ -363,9 +367,9 @@ async fn on_shelf<T: Send + 'static>(
 }
 
 /// One place of the account on each of its storages.
-fn shelves(asker: &Asker) -> Result<Vec<Place>, VfsError> {
+fn shelves(asker: &OpContext) -> Result<Vec<MountedPath>, VfsError> {
     let access = asker.access()?;
-    let mut places: Vec<Place> = Vec::new();
+    let mut places: Vec<MountedPath> = Vec::new();
     for mount in access.mounts() {
         if places.iter().all(|place| mount.storage != place.storage.name) {
             places.extend(place_in(access.view(), mount, &mount.path));
@@ -375,7 +379,7 @@ fn shelves(asker: &Asker) -> Result<Vec<Place>, VfsError> {
 }
 
 /// The record, locked, of an upload that has not expired; `None`: somebody has it.
-fn locked(asker: &Asker, shelf: &Shelf) -> Result<Option<(OwnedFd, Locked)>, VfsError> {
+fn locked(asker: &OpContext, shelf: &Shelf) -> Result<Option<(OwnedFd, Locked)>, VfsError> {
     let root = asker.root(&shelf.place)?;
     let folder = staging_folder(&root, asker.session.account())?.ok_or(VfsError::NotFound)?;
     match record::lock(&folder, shelf.id)? {
@@ -390,7 +394,7 @@ fn locked(asker: &Asker, shelf: &Shelf) -> Result<Option<(OwnedFd, Locked)>, Vfs
                 return Err(VfsError::NotFound);
             }
             // The account may always look at what it has begun and end it; a token only where it could have begun it.
-            if let Err(beyond @ VfsError::BeyondToken(_)) = asker.may(Operation::Write, &locked.record.path()?) {
+            if let Err(beyond @ VfsError::BeyondToken(_)) = asker.authorize(Operation::Write, &locked.record.path()?) {
                 return Err(beyond);
             }
             Ok(Some((folder, locked)))
@@ -411,7 +415,7 @@ enum Seen {
     LeftOpen,
 }
 
-fn look(asker: &Asker, shelf: &Shelf) -> Result<Option<Seen>, VfsError> {
+fn look(asker: &OpContext, shelf: &Shelf) -> Result<Option<Seen>, VfsError> {
     let Some((folder, locked)) = locked(asker, shelf)? else {
         return Ok(None);
     };
@@ -438,7 +442,7 @@ fn stand(record: &Record, size: u64, expires_at: UnixMillis) -> Result<UploadSta
     })
 }
 
-fn go_on(asker: &Asker, shelf: &Shelf, slot: OpenSlot) -> Result<Option<StepUpload>, VfsError> {
+fn go_on(asker: &OpContext, shelf: &Shelf, slot: OpenSlot) -> Result<Option<ResumableUpload>, VfsError> {
     let Some((folder, locked)) = locked(asker, shelf)? else {
         return Ok(None);
     };
@@ -448,7 +452,7 @@ fn go_on(asker: &Asker, shelf: &Shelf, slot: OpenSlot) -> Result<Option<StepUplo
     if place.storage.name != shelf.place.storage.name {
         return Err(moved());
     }
-    let spot: Spot = asker.spot(place, true)?;
+    let spot: ResolvedPath = asker.spot(place, true)?;
     let steps = Steps {
         id: shelf.id,
         only_new: !record.overwrite,
@@ -463,7 +467,7 @@ fn go_on(asker: &Asker, shelf: &Shelf, slot: OpenSlot) -> Result<Option<StepUplo
     if let Some(staged) = core.staged.as_ref().filter(|_| state.offset < whole) {
         staged.cut(state.offset)?;
     }
-    Ok(Some(StepUpload {
+    Ok(Some(ResumableUpload {
         file: OpenFile::new(core),
         state,
         record,

@@ -7,8 +7,8 @@ use std::time::Instant;
 
 use rustix::fs::{Mode, OFlags};
 
-use super::local::{FaultPoint, is_storage_failure, told};
-use super::resolve::{Asker, Spot};
+use super::local::{FaultPoint, is_storage_failure, map_errno};
+use super::resolve::{OpContext, ResolvedPath};
 use super::{Inner, VfsError};
 use crate::catalog::{Durability, Object, Storage};
 use crate::ids::Name;
@@ -18,7 +18,7 @@ impl Inner {
     pub(super) fn sync_file(&self, storage: &Name, file: impl AsFd) -> Result<(), VfsError> {
         self.faults.check(FaultPoint::SyncFile)?;
         self.fsync(storage, file)
-            .map_err(|errno| told("syncing the file", errno))
+            .map_err(|errno| map_errno("syncing the file", errno))
     }
 
     fn fsync(&self, storage: &Name, file: impl AsFd) -> rustix::io::Result<()> {
@@ -29,9 +29,9 @@ impl Inner {
     }
 }
 
-impl Asker {
+impl OpContext {
     /// An entry of the folder that holds `spot` was made, changed or removed: see [`keep_entries`](Self::keep_entries).
-    pub(super) fn keep_entry(&self, spot: &Spot) -> Result<(), VfsError> {
+    pub(super) fn keep_entry(&self, spot: &ResolvedPath) -> Result<(), VfsError> {
         self.keep_entries(&spot.place.storage, spot.folder()?)
     }
 
@@ -45,7 +45,7 @@ impl Asker {
         let synced = inner.faults.check(FaultPoint::SyncFolder).and_then(|()| {
             rustix::fs::openat(folder, c".", flags, Mode::empty())
                 .and_then(|folder| inner.fsync(&storage.name, folder))
-                .map_err(|errno| told("syncing the folder", errno))
+                .map_err(|errno| map_errno("syncing the folder", errno))
         });
         self.noted(storage, synced)
     }

@@ -2,7 +2,7 @@
 //!
 //! Whoever asked may hang up before the answer: the change is made all the same, and nobody else would tell of it.
 
-use super::resolve::{Asker, Place};
+use super::resolve::{MountedPath, OpContext};
 use super::{Vfs, VfsError};
 use crate::catalog::Operation;
 use crate::events::{Event, EventOutcome, FileOperation, FileVerb};
@@ -13,9 +13,9 @@ pub(super) fn in_event(
     verb: FileVerb,
     path: &VirtualPath,
     target: Option<&VirtualPath>,
-) -> impl Fn(&Asker, Result<(), VfsError>) -> Result<(), VfsError> + Clone + Send + use<> {
+) -> impl Fn(&OpContext, Result<(), VfsError>) -> Result<(), VfsError> + Clone + Send + use<> {
     let (path, target) = (path.clone(), target.cloned());
-    move |asker: &Asker, result: Result<(), VfsError>| asker.recorded(verb, &path, target.as_ref(), result)
+    move |asker: &OpContext, result: Result<(), VfsError>| asker.recorded(verb, &path, target.as_ref(), result)
 }
 
 impl From<&VfsError> for EventOutcome {
@@ -32,7 +32,7 @@ impl From<&VfsError> for EventOutcome {
     }
 }
 
-impl Asker {
+impl OpContext {
     /// Writes the event of an operation that moves no bytes, and passes its result on.
     pub(super) fn recorded<T>(
         &self,
@@ -77,14 +77,14 @@ impl Asker {
 impl Vfs {
     /// Makes a change of one path, if any of `either` may be done there, and has `tell` write its event.
     pub(super) async fn change_one<T: 'static, const N: usize>(
-        asker: &Asker,
+        asker: &OpContext,
         either: [Operation; N],
         path: &VirtualPath,
-        job: impl FnOnce(&Asker, Place) -> Result<T, VfsError> + Send + 'static,
-        tell: impl Fn(&Asker, Result<T, VfsError>) -> Result<(), VfsError> + Clone + Send + 'static,
+        job: impl FnOnce(&OpContext, MountedPath) -> Result<T, VfsError> + Send + 'static,
+        tell: impl Fn(&OpContext, Result<T, VfsError>) -> Result<(), VfsError> + Clone + Send + 'static,
     ) -> Result<(), VfsError> {
         let tell_there = tell.clone();
-        let job = move |asker: &Asker, place: Place| Ok(tell_there(asker, job(asker, place)));
+        let job = move |asker: &OpContext, place: MountedPath| Ok(tell_there(asker, job(asker, place)));
         let told = Self::on_one(asker, either, path, job).await;
         // It was not begun, or its thread was lost.
         told.unwrap_or_else(|error| tell(asker, Err(error)))
@@ -92,24 +92,26 @@ impl Vfs {
 
     /// The same for two paths of one storage, if the rights are there at both.
     pub(super) async fn change_two(
-        asker: &Asker,
+        asker: &OpContext,
         rights: (Operation, Operation),
         paths: (&VirtualPath, &VirtualPath),
-        job: impl FnOnce(&Asker, Place, Place) -> Result<(), VfsError> + Send + 'static,
-        tell: impl Fn(&Asker, Result<(), VfsError>) -> Result<(), VfsError> + Clone + Send + 'static,
+        job: impl FnOnce(&OpContext, MountedPath, MountedPath) -> Result<(), VfsError> + Send + 'static,
+        tell: impl Fn(&OpContext, Result<(), VfsError>) -> Result<(), VfsError> + Clone + Send + 'static,
     ) -> Result<(), VfsError> {
         let tell_there = tell.clone();
-        let job = move |asker: &Asker, first: Place, second: Place| Ok(tell_there(asker, job(asker, first, second)));
+        let job = move |asker: &OpContext, first: MountedPath, second: MountedPath| {
+            Ok(tell_there(asker, job(asker, first, second)))
+        };
         let told = Self::on_two(asker, rights, paths, job).await;
         told.unwrap_or_else(|error| tell(asker, Err(error)))
     }
 
     /// Runs an operation on one path, if any of `either` may be done there.
     pub(super) async fn on_one<T: Send + 'static, const N: usize>(
-        asker: &Asker,
+        asker: &OpContext,
         either: [Operation; N],
         path: &VirtualPath,
-        job: impl FnOnce(&Asker, Place) -> Result<T, VfsError> + Send + 'static,
+        job: impl FnOnce(&OpContext, MountedPath) -> Result<T, VfsError> + Send + 'static,
     ) -> Result<T, VfsError> {
         let mut refused = None;
         for operation in either {
@@ -126,10 +128,10 @@ impl Vfs {
 
     /// Runs an operation on two paths of one storage, if the rights are there at both.
     async fn on_two<T: Send + 'static>(
-        asker: &Asker,
+        asker: &OpContext,
         rights: (Operation, Operation),
         paths: (&VirtualPath, &VirtualPath),
-        job: impl FnOnce(&Asker, Place, Place) -> Result<T, VfsError> + Send + 'static,
+        job: impl FnOnce(&OpContext, MountedPath, MountedPath) -> Result<T, VfsError> + Send + 'static,
     ) -> Result<T, VfsError> {
         let first = asker.permitted(rights.0, paths.0)?;
         let second = asker.permitted(rights.1, paths.1)?;

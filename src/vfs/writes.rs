@@ -14,7 +14,7 @@ use rustix::fs::Advice;
 use tokio::sync::oneshot;
 
 use super::VfsError;
-use super::file::Core;
+use super::file::OpenFileInner;
 use super::limits::{RELAXED_AHEAD_BYTES, STORE_AHEAD_BYTES, WRITES_PER_TURN_MAX, WRITES_WAITING_MAX};
 
 /// The writes that wait.
@@ -44,7 +44,7 @@ impl Writes {
     }
 
     /// Does one write of `core`, after those that wait.
-    pub(super) async fn write(core: &Arc<Core>, offset: u64, chunk: Bytes) -> Result<(), VfsError> {
+    pub(super) async fn write(core: &Arc<OpenFileInner>, offset: u64, chunk: Bytes) -> Result<(), VfsError> {
         if core.in_memory() && core.queued.begin() {
             return Self::at_once(core, offset, &chunk);
         }
@@ -72,7 +72,7 @@ impl Writes {
     }
 
     /// A turn of one write on the caller's own thread. Those that came meanwhile have theirs on the pool.
-    fn at_once(core: &Arc<Core>, offset: u64, chunk: &[u8]) -> Result<(), VfsError> {
+    fn at_once(core: &Arc<OpenFileInner>, offset: u64, chunk: &[u8]) -> Result<(), VfsError> {
         let mut guard = TurnEnds {
             core: Some(core.clone()),
         };
@@ -86,14 +86,14 @@ impl Writes {
         result
     }
 
-    fn submit(core: Arc<Core>) {
+    fn submit(core: Arc<OpenFileInner>) {
         let pool = core.asker.inner.pool(&core.place.storage);
         pool.submit(move || Self::turn(core));
     }
 
     /// Does what waits, at most [`WRITES_PER_TURN_MAX`]. The last answer comes after the turn has let go of the file:
     /// who has all answers and closes it has closed it, and its room is free.
-    fn turn(core: Arc<Core>) {
+    fn turn(core: Arc<OpenFileInner>) {
         let mut guard = TurnEnds { core: Some(core) };
         for _ in 0..WRITES_PER_TURN_MAX {
             let Some(core) = &guard.core else { return };
@@ -122,7 +122,7 @@ impl Writes {
     /// Has the kernel begin to write what is in its memory, so that the fsync at the end has little left to wait for; and
     /// any other fsync on that disk, the Raft log's above all, which would stand behind gigabytes that came at once.
     /// `DontNeed` does that and waits for nothing; it forgets only what is on the disk already.
-    pub(super) fn begin_to_store(&self, core: &Core, end: u64) {
+    pub(super) fn begin_to_store(&self, core: &OpenFileInner, end: u64) {
         let begun_before = self.begun_before.load(Ordering::Relaxed);
         let length = NonZeroU64::new(end.saturating_sub(begun_before));
         let ahead = if core.is_strict() {
@@ -154,7 +154,7 @@ impl Writes {
 
 /// Sees to it that a panic in a write does not leave the others waiting for ever.
 struct TurnEnds {
-    core: Option<Arc<Core>>,
+    core: Option<Arc<OpenFileInner>>,
 }
 
 impl Drop for TurnEnds {

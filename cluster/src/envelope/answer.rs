@@ -10,7 +10,7 @@ const KIND_ANSWER: u8 = 1;
 
 /// The answer to one log entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Answer {
+pub enum ApplyResult {
     /// Blank and membership entries.
     Nothing,
     /// The machine's outcome; on a retry the first one.
@@ -71,7 +71,7 @@ impl std::fmt::Display for Refusal {
     }
 }
 
-impl Answer {
+impl ApplyResult {
     /// The form that travels back to the node that forwarded a proposal.
     pub fn encode(&self) -> Bytes {
         pack(KIND_ANSWER, self)

@@ -13,7 +13,7 @@ use aws_lc_rs::digest::{SHA256, digest};
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-pub use answer::{Answer, Refusal};
+pub use answer::{ApplyResult, Refusal};
 pub use blob::Blob;
 
 use crate::{CodecError, RequestId};

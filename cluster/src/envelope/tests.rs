@@ -131,7 +131,7 @@ proptest! {
         let bytes = Bytes::from(bytes);
         let _ = Envelope::decode(&bytes);
         let _ = AppendV1::decode(&bytes);
-        let _ = Answer::decode(&bytes);
+        let _ = ApplyResult::decode(&bytes);
     }
 
     #[test]

@@ -16,7 +16,7 @@ use super::route::Search;
 use super::running::Node;
 use super::{JoinOptions, NodeError, limits, serve};
 use crate::envelope::wire::Framed;
-use crate::envelope::{AdmitNode, Answer, Blob, ClusterCommand};
+use crate::envelope::{AdmitNode, ApplyResult, Blob, ClusterCommand};
 use crate::identity::{
     Identity, JoinToken, NodeKey, Seal, SecretsV1, check_empty, check_node_name, fingerprint, node_of_certificate,
     random, sha256, sign_request, token_secret_hash,
@@ -54,7 +54,7 @@ impl<M: StateMachine> Node<M> {
             expires_ms: now_ms().saturating_add(u64::try_from(valid.as_millis()).unwrap_or(u64::MAX)),
         };
         match self.submit_own(command, limits::TOKEN_MAX).await {
-            Ok(Answer::Done { .. }) => Ok(token.print().to_string()),
+            Ok(ApplyResult::Done { .. }) => Ok(token.print().to_string()),
             Ok(other) => Err(NodeError(format!(
                 "cannot issue a join token: the cluster answered {other:?}"
             ))),
@@ -182,8 +182,8 @@ impl<M: StateMachine> Node<M> {
             return Err(token_unknown());
         }
         let node = match self.core.propose_cluster(ClusterCommand::AdmitNode(command)).await {
-            Ok(Answer::Admitted { node }) => NodeId(node),
-            Ok(Answer::Refused(why)) => return Err(Refusal::new(REFUSED, why.to_string())),
+            Ok(ApplyResult::Admitted { node }) => NodeId(node),
+            Ok(ApplyResult::Refused(why)) => return Err(Refusal::new(REFUSED, why.to_string())),
             Ok(other) => return Err(Refusal::new(500, format!("the cluster answered {other:?}"))),
             Err(error) => return Err(core_refusal(error)),
         };

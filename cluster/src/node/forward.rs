@@ -11,10 +11,9 @@ use tokio::time::{Instant, timeout_at};
 
 use super::limits;
 use super::messages::ForwardReplyV1;
-use super::route::NoLeaderError;
-use super::route::Search;
+use super::route::{NoLeaderError, Search};
 use super::running::Node;
-use crate::envelope::{Answer, AppCommand, Blob, ClusterCommand, Envelope};
+use crate::envelope::{AppCommand, ApplyResult, Blob, ClusterCommand, Envelope};
 use crate::limits::{COMMAND_BYTES_MAX, RETRY_MAX};
 use crate::planted::{self, Bug};
 use crate::raft::{CoreError, Role};
@@ -63,13 +62,13 @@ impl<M: StateMachine> Node<M> {
             SubmitError::Unknown(reason) => unknown(reason),
         })?;
         match answer {
-            Answer::App { revision, outcome } => {
+            ApplyResult::App { revision, outcome } => {
                 let outcome = M::decode_outcome(&outcome.0).map_err(|e| unknown(format!("it was applied, but {e}")))?;
                 // It is committed in any case; here it is only seen a little later.
                 let _ = self.wait_applied(revision, deadline).await;
                 Ok(Committed { revision, outcome })
             }
-            Answer::Reused => Err(ProposeError::RequestReused { request }),
+            ApplyResult::Reused => Err(ProposeError::RequestReused { request }),
             other => Err(unknown(format!("the cluster answered with {other:?} to a command"))),
         }
     }
@@ -79,11 +78,11 @@ impl<M: StateMachine> Node<M> {
         self: &Arc<Self>,
         command: ClusterCommand,
         within: Duration,
-    ) -> Result<Answer, SubmitError> {
+    ) -> Result<ApplyResult, SubmitError> {
         self.submit(Envelope::Cluster(command), Instant::now() + within).await
     }
 
-    async fn submit(self: &Arc<Self>, envelope: Envelope, deadline: Instant) -> Result<Answer, SubmitError> {
+    async fn submit(self: &Arc<Self>, envelope: Envelope, deadline: Instant) -> Result<ApplyResult, SubmitError> {
         let bytes = envelope.encode();
         let mut search = Search::default();
         // Once something may have been appended, no later refusal can make that undone.
@@ -99,7 +98,7 @@ impl<M: StateMachine> Node<M> {
             };
             let reason = match attempt {
                 Attempt::Replied(ForwardReplyV1::Answer(answer)) => {
-                    return Answer::decode(&answer.0).map_err(|e| SubmitError::Unknown(e.to_string()));
+                    return ApplyResult::decode(&answer.0).map_err(|e| SubmitError::Unknown(e.to_string()));
                 }
                 Attempt::Replied(ForwardReplyV1::NotLeader(hint)) => {
                     search.hint = hint;

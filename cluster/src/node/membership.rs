@@ -16,7 +16,7 @@ use super::route::Search;
 use super::running::Node;
 use super::{NodeError, limits, serve};
 use crate::envelope::wire::Framed;
-use crate::envelope::{Answer, ClusterCommand, Refusal};
+use crate::envelope::{ApplyResult, ClusterCommand, Refusal};
 use crate::raft::{CoreError, Metrics, Role};
 use crate::transport::{CallError, Lane, NOT_A_MEMBER};
 use crate::{NodeId, StateMachine};
@@ -31,7 +31,7 @@ enum RemoveNodeError {
     #[error("without it there would be no quorum: {answering} of the {voters} voters that stay answer")]
     WouldLoseQuorum { answering: usize, voters: usize },
     #[error("the cluster answered {0:?}; ask again, it goes on from there")]
-    UnexpectedResult(Answer),
+    UnexpectedResult(ApplyResult),
     #[error("{0}; ask again, it goes on from there")]
     Propose(#[source] CoreError),
     #[error(transparent)]
@@ -233,7 +233,7 @@ impl<M: StateMachine> Node<M> {
 
     async fn command(&self, command: ClusterCommand) -> Result<(), RemoveNodeError> {
         match self.core.propose_cluster(command).await {
-            Ok(Answer::Done { .. } | Answer::Refused(Refusal::NodeUnknown)) => Ok(()),
+            Ok(ApplyResult::Done { .. } | ApplyResult::Refused(Refusal::NodeUnknown)) => Ok(()),
             Ok(other) => Err(RemoveNodeError::UnexpectedResult(other)),
             Err(error) => Err(RemoveNodeError::Propose(error)),
         }

@@ -13,7 +13,7 @@ use crate::identity::KnownPeer;
 /// The answer to a forwarded proposal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ForwardReplyV1 {
-    /// Applied; the encoded [`Answer`](crate::envelope::Answer).
+    /// Applied; the encoded [`ApplyResult`](crate::envelope::ApplyResult).
     Answer(Blob),
     /// The asked node does not lead; nothing was appended.
     NotLeader(Option<NodeId>),

@@ -189,12 +189,12 @@ pub struct ClusterStatus {
     /// See `log_fsyncs`.
     pub log_fsync_seconds: f64,
     /// How this node stands with the others and with its disk.
-    pub standing: Standing,
+    pub standing: NodeHealth,
 }
 
 /// How a node stands with the others and with its disk: what a person must look at, or a balancer know.
 #[derive(Debug, Clone, Default, Serialize)]
-pub struct Standing {
+pub struct NodeHealth {
     /// Why this node must not be sent clients, if so: its state differs from the majority's and is being mended.
     pub not_ready: Option<String>,
     /// The nodes' states differ and no majority has the same: changes stop until a person has looked.

@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout_at};
 use super::messages::ReadReplyV1;
 use super::route::Search;
 use super::running::Node;
-use super::{ClusterStatus, Member, Standing, limits, serve};
+use super::{ClusterStatus, Member, NodeHealth, limits, serve};
 use crate::envelope::wire::Framed;
 use crate::raft::{CoreError, Metrics, Role, Verdict};
 use crate::transport::Lane;
@@ -105,13 +105,13 @@ impl<M: StateMachine> Node<M> {
         })
     }
 
-    fn standing(&self, metrics: &Metrics) -> Standing {
+    fn standing(&self, metrics: &Metrics) -> NodeHealth {
         let not_ready = match &metrics.verdict {
             _ if metrics.aside => Some("the state of this node differs from the majority's and is being mended"),
             Verdict::Minority(_) => Some("the state of this node differs from the majority's"),
             Verdict::Agreed | Verdict::NoMajority { .. } => None,
         };
-        Standing {
+        NodeHealth {
             not_ready: not_ready.map(str::to_owned),
             no_majority: matches!(metrics.verdict, Verdict::NoMajority { .. }),
             low_space: metrics.low_space,

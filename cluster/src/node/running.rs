@@ -25,7 +25,7 @@ use crate::identity::{
     fingerprint, new_data_key, random, sign_request,
 };
 use crate::raft::log::LogStats;
-use crate::raft::{Core, CoreConfig, Fatal, NodeRecord, Role, Room, on_disk};
+use crate::raft::{Core, CoreConfig, DiskReserve, Fatal, NodeRecord, Role, on_disk};
 use crate::transport::{Client, Credentials, Listening, Peer, PeerTable, listen};
 use crate::{NodeId, StateMachine, store};
 
@@ -408,7 +408,7 @@ async fn follow_revisions<M: StateMachine>(node: Arc<Node<M>>) {
 }
 
 /// Looks after the room on the disk, and writes down when a confirmed leader was last heard.
-async fn keep_disk<M: StateMachine>(node: Arc<Node<M>>, room: Arc<Room>) {
+async fn keep_disk<M: StateMachine>(node: Arc<Node<M>>, room: Arc<DiskReserve>) {
     let mut looks = 0_u64;
     loop {
         let (looking, saving, due) = (

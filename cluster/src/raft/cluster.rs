@@ -2,7 +2,7 @@
 
 use super::replica::Writer;
 use super::rows::{self, NodeRowV1, TokenRowV1, TokenUseV1};
-use crate::envelope::{AdmitNode, Answer, ClusterCommand, Refusal};
+use crate::envelope::{AdmitNode, ApplyResult, ClusterCommand, Refusal};
 use crate::limits::JOIN_TOKENS_MAX;
 use crate::{CodecError, StateMachine};
 
@@ -12,9 +12,9 @@ pub(super) fn apply<M: StateMachine>(
     revision: u64,
     command: &ClusterCommand,
     feature_level_max: u32,
-) -> Result<Answer, CodecError> {
+) -> Result<ApplyResult, CodecError> {
     let mut settings = writer.settings()?;
-    let refused = |refusal| Ok(Answer::Refused(refusal));
+    let refused = |refusal| Ok(ApplyResult::Refused(refusal));
     match command {
         ClusterCommand::Found {
             name,
@@ -46,7 +46,7 @@ pub(super) fn apply<M: StateMachine>(
             if !writer.rows().contains_key(&*key) {
                 writer.put(key, &row);
             }
-            return Ok(Answer::Done { revision });
+            return Ok(ApplyResult::Done { revision });
         }
         ClusterCommand::AdmitNode(admit) => return admit_node(writer, admit),
         ClusterCommand::SetDataKey { key_id } if *key_id < settings.data_key_id => return refused(Refusal::GoesBack),
@@ -64,11 +64,11 @@ pub(super) fn apply<M: StateMachine>(
             };
             writer.remove(rows::node_key(*node));
             writer.remove(rows::name_key(&row.name));
-            return Ok(Answer::Done { revision });
+            return Ok(ApplyResult::Done { revision });
         }
     }
     writer.put(rows::settings_key(), &settings);
-    Ok(Answer::Done { revision })
+    Ok(ApplyResult::Done { revision })
 }
 
 /// Whether a build that supports `level_max` can go on where `level` is agreed.
@@ -90,26 +90,26 @@ fn keep_node<M: StateMachine>(writer: &mut Writer<'_, M>, node: u64, name: &str)
     writer.put_raw(rows::name_key(name), node.to_be_bytes().as_slice().into());
 }
 
-fn admit_node<M: StateMachine>(writer: &mut Writer<'_, M>, admit: &AdmitNode) -> Result<Answer, CodecError> {
+fn admit_node<M: StateMachine>(writer: &mut Writer<'_, M>, admit: &AdmitNode) -> Result<ApplyResult, CodecError> {
     let token_key = rows::token_key(&admit.token);
     let token: Option<TokenRowV1> = rows::get(writer.rows(), &token_key)?;
     let Some(mut token) = token.filter(|token| token.secret_hash == admit.secret_hash) else {
-        return Ok(Answer::Refused(Refusal::TokenUnknown));
+        return Ok(ApplyResult::Refused(Refusal::TokenUnknown));
     };
     if let Some(used) = &token.used {
         let same = used.request_hash == admit.request_hash;
         let still_there = writer.rows().contains_key(&*rows::node_key(used.node));
         return Ok(if same && still_there {
-            Answer::Admitted { node: used.node }
+            ApplyResult::Admitted { node: used.node }
         } else {
-            Answer::Refused(Refusal::TokenUsed)
+            ApplyResult::Refused(Refusal::TokenUsed)
         });
     }
     if admit.now_ms >= token.expires_ms {
-        return Ok(Answer::Refused(Refusal::TokenExpired));
+        return Ok(ApplyResult::Refused(Refusal::TokenExpired));
     }
     if writer.rows().contains_key(&*rows::name_key(&admit.name)) {
-        return Ok(Answer::Refused(Refusal::NameTaken));
+        return Ok(ApplyResult::Refused(Refusal::NameTaken));
     }
     let mut settings = writer.settings()?;
     let node = settings.next_node.max(1);
@@ -121,7 +121,7 @@ fn admit_node<M: StateMachine>(writer: &mut Writer<'_, M>, admit: &AdmitNode) ->
     writer.put(rows::settings_key(), &settings);
     writer.put(token_key, &token);
     keep_node(writer, node, &admit.name);
-    Ok(Answer::Admitted { node })
+    Ok(ApplyResult::Admitted { node })
 }
 
 /// Keeps the number of tokens under its bound: the one that ends first goes.

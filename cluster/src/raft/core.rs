@@ -28,7 +28,7 @@ use super::{ClusterRows, CoreConfig, CoreError, Role, Rows, convert, setup};
 use crate::envelope::wire::{
     AppendV1, Framed, MendAskV1, MendHeadV1, MendReplyV1, SnapshotHeadV1, SnapshotReplyV1, TransferV1, VoteAskV1,
 };
-use crate::envelope::{Answer, Blob, ClusterCommand, Envelope, newer_format};
+use crate::envelope::{ApplyResult, Blob, ClusterCommand, Envelope, newer_format};
 use crate::limits::{FOUND_MAX, READ_INDEX_MAX};
 use crate::planted::{self, Bug};
 use crate::store::format;
@@ -185,7 +185,7 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
     ///
     /// While the nodes' states differ, or where there is no room on the disks, the machine's commands are refused; the
     /// cluster's own go on, as they are the way out.
-    pub async fn propose(&self, envelope: Bytes) -> Result<Answer, CoreError> {
+    pub async fn propose(&self, envelope: Bytes) -> Result<ApplyResult, CoreError> {
         if Envelope::is_app(&envelope)
             && let Some(reason) = self.refusal()
         {
@@ -223,7 +223,7 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
     }
 
     /// Proposes a command of the cluster itself; see [`propose`](Self::propose).
-    pub async fn propose_cluster(&self, command: ClusterCommand) -> Result<Answer, CoreError> {
+    pub async fn propose_cluster(&self, command: ClusterCommand) -> Result<ApplyResult, CoreError> {
         self.propose(Envelope::Cluster(command).encode()).await
     }
 

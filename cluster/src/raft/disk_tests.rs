@@ -1,11 +1,10 @@
 //! One node on a real disk and a real runtime: what comes back after a clean stop, after a crash, after damage.
 
-use std::fs;
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::thread::{self, ThreadId};
 use std::time::Duration;
+use std::{fs, io};
 
 use bytes::Bytes;
 use openraft::storage::RaftStateMachine;
@@ -17,7 +16,7 @@ use super::machine::Machine;
 use super::types::SnapshotMeta;
 use super::*;
 use crate::envelope::wire::StateHeadV1;
-use crate::envelope::{Answer, AppCommand, Envelope};
+use crate::envelope::{AppCommand, ApplyResult, Envelope};
 use crate::sim::Ledger;
 use crate::{RequestId, StateMachine, store};
 
@@ -55,7 +54,7 @@ async fn start(folder: &Path) -> (TestCore, log::DiskLog) {
     (core, log)
 }
 
-async fn write(core: &TestCore, operation: u64) -> Result<Answer, CoreError> {
+async fn write(core: &TestCore, operation: u64) -> Result<ApplyResult, CoreError> {
     let request = RequestId(u128::from(operation).to_be_bytes());
     let command = AppCommand::new(request, Ledger::encode_command(&operation).into());
     core.propose(Envelope::App(command).encode()).await
@@ -63,7 +62,7 @@ async fn write(core: &TestCore, operation: u64) -> Result<Answer, CoreError> {
 
 async fn write_many(core: &TestCore, operations: std::ops::Range<u64>) {
     for operation in operations {
-        assert!(matches!(write(core, operation).await, Ok(Answer::App { .. })));
+        assert!(matches!(write(core, operation).await, Ok(ApplyResult::App { .. })));
     }
 }
 
@@ -115,7 +114,9 @@ fn state_is_the_same_after_a_clean_stop_and_after_a_crash() {
             assert!(core.wait_applied(before.applied, Duration::from_secs(60)).await);
             assert_eq!(ledger(&core), (0..30).collect::<Vec<_>>());
             assert_eq!(folder.path().join("state.bad-1").exists(), !in_good_order);
-            assert!(matches!(write(&core, 3).await, Ok(Answer::App { revision, .. }) if revision < before.applied));
+            assert!(
+                matches!(write(&core, 3).await, Ok(ApplyResult::App { revision, .. }) if revision < before.applied)
+            );
             end(core, log, true, folder.path()).await;
         });
     }
@@ -303,7 +304,7 @@ fn a_leader_that_writes_a_newer_format_stops_this_node_with_advice() {
 fn a_leader_that_sends_a_snapshot_of_a_newer_format_stops_this_node_with_advice() {
     use crate::envelope::wire::{Framed, SnapshotHeadV1};
     use crate::sim::MemoryValues;
-    let state = Frozen {
+    let state = StateSnapshot {
         head: StateHeadV1::default(),
         rows: Rows::new(),
         values: Arc::new(MemoryValues(Rows::new())),

@@ -41,7 +41,7 @@ pub trait Replacement: Send {
 
 /// A whole state that does not change: what a snapshot is made of.
 #[derive(Clone)]
-pub struct Frozen {
+pub struct StateSnapshot {
     /// Where in the log it stands.
     pub head: StateHeadV1,
     /// Its rows, with stubs for the values that are on disk.
@@ -52,7 +52,7 @@ pub struct Frozen {
     pub on_disk: OnDisk,
 }
 
-impl Frozen {
+impl StateSnapshot {
     /// Goes through all rows in key order, with one value at a time in memory.
     pub fn each(&self, mut row: impl FnMut(&[u8], &[u8]) -> io::Result<()>) -> io::Result<()> {
         for (key, value) in &self.rows {

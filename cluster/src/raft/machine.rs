@@ -17,7 +17,7 @@ use super::agreement::{Checkpoints, Hash};
 use super::aside::Aside;
 use super::convert;
 use super::fatal::Fatal;
-use super::keep::{AppliedStore, Frozen, Replacement};
+use super::keep::{AppliedStore, Replacement, StateSnapshot};
 use super::mend::RepairError;
 use super::pace::Pace;
 use super::replica::{Replica, RowChange, Rows, on_disk};
@@ -25,7 +25,7 @@ use super::signal::Signal;
 use super::snapshot::{SnapshotData, SnapshotReader, Snapshots};
 use super::types::{LogId, RaftSnapshot, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::envelope::wire::StateHeadV1;
-use crate::envelope::{Answer, Blob};
+use crate::envelope::{ApplyResult, Blob};
 use crate::limits::APPLY_CHUNK_MAX;
 use crate::store::format;
 use crate::{CodecError, StateMachine};
@@ -42,13 +42,13 @@ pub struct Recovered {
 /// The state as the rest of the node sees it: swapped in one step, read without waiting.
 pub(super) struct Published<M: StateMachine> {
     view: ArcSwap<M::View>,
-    picture: ArcSwap<Picture>,
+    picture: ArcSwap<PublishedRows>,
     checkpoints: Mutex<Checkpoints>,
     revision: Signal,
 }
 
 /// The rows behind a view.
-pub(super) struct Picture {
+pub(super) struct PublishedRows {
     /// The last applied index; 0 before the first.
     pub(super) revision: u64,
     /// The term of that entry.
@@ -77,7 +77,7 @@ impl<M: StateMachine> Published<M> {
         self.view.load_full()
     }
 
-    pub(super) fn picture(&self) -> Arc<Picture> {
+    pub(super) fn picture(&self) -> Arc<PublishedRows> {
         self.picture.load_full()
     }
 
@@ -97,8 +97,8 @@ impl<M: StateMachine> Published<M> {
     }
 }
 
-fn picture_of<M: StateMachine>(replica: &Replica<M>) -> Picture {
-    Picture {
+fn picture_of<M: StateMachine>(replica: &Replica<M>) -> PublishedRows {
+    PublishedRows {
         revision: replica.revision(),
         term: replica.position().0.map_or(0, |last| last.leader_id.term),
         hash: replica.hash(),
@@ -124,7 +124,7 @@ pub(super) struct Machine<M: StateMachine> {
 /// What has been applied and not yet stored, published and answered.
 struct Chunk<RT: AsyncRuntime> {
     changes: Vec<RowChange>,
-    answers: Vec<(ApplyResponder<TypeConfig<RT>>, Answer)>,
+    answers: Vec<(ApplyResponder<TypeConfig<RT>>, ApplyResult)>,
     entries: usize,
 }
 
@@ -179,10 +179,10 @@ impl<M: StateMachine> Machine<M> {
     }
 
     /// The state as it is now, whatever is applied later.
-    pub(super) fn freeze(&mut self) -> Frozen {
+    pub(super) fn freeze(&mut self) -> StateSnapshot {
         let values = self.applied.freeze();
         let replica = self.replica();
-        Frozen {
+        StateSnapshot {
             head: replica.head(),
             rows: replica.rows(),
             values,
@@ -198,7 +198,7 @@ impl<M: StateMachine> Machine<M> {
     }
 
     /// From now on nothing is applied: the state is wrong. Gives it, the first time, so that it can be kept.
-    pub(super) fn step_aside(&mut self) -> Option<Frozen> {
+    pub(super) fn step_aside(&mut self) -> Option<StateSnapshot> {
         if self.aside.is_some() {
             return None;
         }
@@ -398,7 +398,7 @@ fn cannot_apply(fatal: &Fatal, index: u64, error: &CodecError) -> io::Error {
 
 /// Builds a snapshot from a picture of the state, while apply goes on.
 pub(super) struct Builder {
-    state: Option<Frozen>,
+    state: Option<StateSnapshot>,
     snapshots: Arc<dyn Snapshots>,
     pace: Arc<Pace>,
 }

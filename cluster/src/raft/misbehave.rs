@@ -11,7 +11,7 @@ use super::types::TypeConfig;
 use super::{Core, CoreError, Role, Rpc};
 use crate::StateMachine;
 use crate::envelope::wire::{AppendV1, Framed, VoteAskV1, VoteReplyV1};
-use crate::envelope::{Answer, Envelope};
+use crate::envelope::{ApplyResult, Envelope};
 use crate::planted::{self, Bug};
 
 /// Before that the cluster is being made.
@@ -64,7 +64,7 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
     }
 
     /// An answer that nobody agreed to, from a leader that hears nobody.
-    pub(super) fn answer_alone(&self, envelope: &Bytes) -> Option<Answer> {
+    pub(super) fn answer_alone(&self, envelope: &Bytes) -> Option<ApplyResult> {
         let metrics = self.metrics();
         let forgotten = metrics.role == Role::Leader && !metrics.quorum && metrics.applied > APPLIED_MIN;
         if !planted::is(Bug::WokenLeaderAnswers) || !forgotten {

@@ -48,13 +48,13 @@ use std::time::Duration;
 pub use self::core::{Core, StateParts};
 pub use agreement::Verdict;
 pub use fatal::Fatal;
-pub use keep::{AppliedStore, Frozen, OnDisk, Replacement, Values, in_memory, stub};
+pub use keep::{AppliedStore, OnDisk, Replacement, StateSnapshot, Values, in_memory, stub};
 pub use machine::Recovered;
 pub use network::{Appends, CallError, Peer, PeerTransport, Replies, Rpc};
 #[cfg(test)]
 pub use replica::hash_of;
 pub use replica::{RowChange, Rows, on_disk, row_hash};
-pub use room::Room;
+pub use room::DiskReserve;
 pub use rows::{ClusterRows, MACHINE as MACHINE_ROWS, is_request_row};
 #[cfg(any(test, feature = "sim"))]
 pub use signal::Signal;

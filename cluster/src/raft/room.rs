@@ -27,7 +27,7 @@ type FreeBytes = Box<dyn Fn(&Path) -> io::Result<u64> + Send + Sync>;
 type Allocate = Box<dyn Fn(&File, FallocateFlags, u64) -> Result<(), Errno> + Send + Sync>;
 
 /// The room of one node's log.
-pub struct Room {
+pub struct DiskReserve {
     log: PathBuf,
     reserve: PathBuf,
     state: Mutex<State>,
@@ -45,7 +45,7 @@ struct State {
     low: bool,
 }
 
-impl Room {
+impl DiskReserve {
     /// For the log in `log`, with the reserve as the file `reserve` on the same file system.
     pub fn new(log: PathBuf, reserve: PathBuf) -> Self {
         Self {
@@ -206,12 +206,12 @@ mod tests {
 
     const MIB: u64 = 1 << 20;
 
-    fn room(folder: &Path) -> (Room, Arc<AtomicU64>) {
+    fn room(folder: &Path) -> (DiskReserve, Arc<AtomicU64>) {
         let log = folder.join("log");
         fs::create_dir(&log).unwrap();
         fs::write(log.join("r-1.wal"), b"entries").unwrap();
         let free = Arc::new(AtomicU64::new(1 << 40));
-        let mut room = Room::new(log, folder.join("reserve"));
+        let mut room = DiskReserve::new(log, folder.join("reserve"));
         let source = free.clone();
         room.free = Box::new(move |_| Ok(source.load(Ordering::Relaxed)));
         (room, free)

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 
-use super::keep::Frozen;
+use super::keep::StateSnapshot;
 use crate::envelope::wire::StateHeadV1;
 
 /// The bytes of one whole snapshot. Clones are handles to the same bytes; an open handle outlives the file's name.
@@ -138,9 +138,9 @@ pub type Writing = Pin<Box<dyn Future<Output = io::Result<SnapshotData>> + Send>
 /// Where snapshots are kept.
 pub trait Snapshots: Send + Sync + 'static {
     /// Writes a state and makes it durable, as the newest snapshot. Must not block the caller's thread for long.
-    fn write(&self, state: Frozen) -> Writing;
+    fn write(&self, state: StateSnapshot) -> Writing;
     /// Keeps a state that differs from the majority's, for whoever looks for the reason; never used again.
-    fn set_aside(&self, state: Frozen) -> Writing;
+    fn set_aside(&self, state: StateSnapshot) -> Writing;
     /// The newest whole snapshot. Broken ones are skipped.
     fn newest(&self) -> io::Result<Option<(StateHeadV1, SnapshotData)>>;
     /// Begins to receive a snapshot from the leader.

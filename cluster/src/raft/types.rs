@@ -10,7 +10,7 @@ use openraft::impls::{BoxedErrorSource, Entry, EntryPayload, InlineBatch, Onesho
 use openraft::{AsyncRuntime, RaftTypeConfig};
 use serde::{Deserialize, Serialize};
 
-use crate::envelope::{Answer, Blob};
+use crate::envelope::{ApplyResult, Blob};
 
 /// What the membership keeps of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,7 +56,7 @@ pub type RaftSnapshot<SD> = openraft::Snapshot<LeaderId, u64, NodeRecord, SD>;
 
 impl<RT: AsyncRuntime> RaftTypeConfig for TypeConfig<RT> {
     type D = Blob;
-    type R = Answer;
+    type R = ApplyResult;
     type NodeId = u64;
     type Node = NodeRecord;
     type Term = u64;

@@ -11,7 +11,7 @@ use super::HarnessError;
 use super::member::Member;
 use super::scoped::{Scope, Scoped};
 use super::world::{World, record};
-use crate::envelope::{Answer, AppCommand, ClusterCommand, Envelope};
+use crate::envelope::{AppCommand, ApplyResult, ClusterCommand, Envelope};
 use crate::planted::{self, Bug};
 use crate::raft::{CallError, CoreError, Role};
 use crate::{Committed, NodeId, ProposeError, ReadError, RequestId, StateMachine};
@@ -109,11 +109,11 @@ impl World {
             Unheard::Broken(reason) => unknown(reason),
         })?;
         match answer {
-            Ok(Answer::App { revision, outcome }) => match M::decode_outcome(&outcome.0) {
+            Ok(ApplyResult::App { revision, outcome }) => match M::decode_outcome(&outcome.0) {
                 Ok(outcome) => Ok(Committed { revision, outcome }),
                 Err(error) => Err(unknown(error.to_string())),
             },
-            Ok(Answer::Reused) => Err(ProposeError::RequestReused { request }),
+            Ok(ApplyResult::Reused) => Err(ProposeError::RequestReused { request }),
             Ok(other) => Err(unknown(format!("{other:?}"))),
             Err(error @ (CoreError::Unknown { .. } | CoreError::Stopped { .. })) => Err(unknown(error.to_string())),
             Err(error) => Err(unavailable(error.to_string())),

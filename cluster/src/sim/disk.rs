@@ -10,8 +10,8 @@ use parking_lot::{Mutex, MutexGuard};
 use crate::envelope::wire::StateHeadV1;
 use crate::raft::memory_log::MemoryLog;
 use crate::raft::{
-    AppliedStore, Frozen, OnDisk, Recovered, Replacement, RowChange, Rows, Signal, SnapshotData, SnapshotReader,
-    SnapshotSink, Snapshots, Values, Writing,
+    AppliedStore, OnDisk, Recovered, Replacement, RowChange, Rows, Signal, SnapshotData, SnapshotReader, SnapshotSink,
+    Snapshots, StateSnapshot, Values, Writing,
 };
 use crate::store::format;
 
@@ -119,7 +119,7 @@ impl MemorySnapshots {
 }
 
 impl Snapshots for MemorySnapshots {
-    fn write(&self, state: Frozen) -> Writing {
+    fn write(&self, state: StateSnapshot) -> Writing {
         let disk = self.clone();
         Box::pin(async move {
             disk.stalled.until(|stalled| stalled == 0).await;
@@ -136,7 +136,7 @@ impl Snapshots for MemorySnapshots {
         })
     }
 
-    fn set_aside(&self, state: Frozen) -> Writing {
+    fn set_aside(&self, state: StateSnapshot) -> Writing {
         let mut different = self.different.lock();
         different.push(state.head);
         Box::pin(std::future::ready(Ok(SnapshotData::Memory(Default::default()))))

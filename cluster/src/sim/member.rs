@@ -14,7 +14,7 @@ use super::HarnessError;
 use super::disk::{Disk, MemoryStore};
 use super::net::Link;
 use super::scoped::Scoped;
-use crate::envelope::Answer;
+use crate::envelope::ApplyResult;
 use crate::raft::{
     Core, CoreConfig, CoreError, Fatal, Metrics, NodeRecord, Role, Rpc, SnapshotData, StateParts, on_disk,
 };
@@ -29,7 +29,7 @@ type Asked<T> = BoxFuture<'static, Result<T, CoreError>>;
 pub(crate) trait Member: Send + Sync {
     fn handle(&self, rpc: Rpc, body: Bytes) -> Asked<Bytes>;
     fn receive(&self, head: Bytes, data: SnapshotData) -> Asked<Bytes>;
-    fn propose(&self, envelope: Bytes) -> Asked<Answer>;
+    fn propose(&self, envelope: Bytes) -> Asked<ApplyResult>;
     fn read_index(&self) -> Asked<u64>;
     fn wait_applied(&self, index: u64, deadline: Duration) -> BoxFuture<'static, bool>;
     fn found(&self, record: NodeRecord) -> Asked<()>;
@@ -74,7 +74,7 @@ impl<M: StateMachine> Member for Core<Scoped, M> {
         .boxed()
     }
 
-    fn propose(&self, envelope: Bytes) -> Asked<Answer> {
+    fn propose(&self, envelope: Bytes) -> Asked<ApplyResult> {
         let core = self.clone();
         async move { core.propose(envelope).await }.boxed()
     }

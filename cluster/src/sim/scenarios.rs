@@ -8,7 +8,7 @@ use super::scoped::Scoped;
 use super::trial::{Plan, SimCore, Trial, write_once};
 use super::world::record;
 use crate::NodeId;
-use crate::envelope::Answer;
+use crate::envelope::ApplyResult;
 use crate::raft::{CoreError, Role};
 
 pub fn scenario<F: Future<Output = ()>>(test: impl FnOnce(Trial) -> F) {
@@ -70,7 +70,7 @@ fn a_linearizable_read_on_a_follower_sees_what_was_acknowledged() {
     scenario(|world| async move {
         let leads = leader(&world).await;
         for operation in 0..20 {
-            let Ok(Answer::App { revision, .. }) = write_once(&leads, operation).await else {
+            let Ok(ApplyResult::App { revision, .. }) = write_once(&leads, operation).await else {
                 panic!()
             };
             let index = leads.read_index().await.unwrap();
@@ -121,7 +121,7 @@ fn a_node_that_was_cut_off_for_long_does_not_end_the_leaders_term_when_it_is_bac
         write_once(&core, 2).await.unwrap();
         world.net.heal();
         sleep(2_000).await;
-        let Ok(Answer::App { revision, .. }) = write_once(&core, 3).await else {
+        let Ok(ApplyResult::App { revision, .. }) = write_once(&core, 3).await else {
             panic!("the leader was unseated")
         };
         let back = world.core(3).unwrap();

@@ -18,10 +18,9 @@ use super::ledger::{HISTORY_KEPT, Ledger, history_key, history_value};
 use super::net::Net;
 use super::scoped::Scoped;
 use super::world::{Setup, World, record};
-use crate::envelope::{Answer, AppCommand, Envelope};
-use crate::harness_error;
+use crate::envelope::{AppCommand, ApplyResult, Envelope};
 use crate::raft::{Core, CoreError, MACHINE_ROWS, Role};
-use crate::{NodeId, RequestId, StateMachine};
+use crate::{NodeId, RequestId, StateMachine, harness_error};
 
 pub const NODES: [u64; 3] = [1, 2, 3];
 const CLIENTS: u64 = 2;
@@ -271,7 +270,7 @@ pub fn core_of(net: &Net, id: u64) -> Option<SimCore> {
 }
 
 /// One write, asked once.
-pub async fn write_once(core: &SimCore, operation: u64) -> Result<Answer, CoreError> {
+pub async fn write_once(core: &SimCore, operation: u64) -> Result<ApplyResult, CoreError> {
     let request = RequestId(u128::from(operation).to_be_bytes());
     let command = AppCommand::new(request, Bytes::from(Ledger::encode_command(&operation)));
     core.propose(Envelope::App(command).encode()).await
@@ -294,7 +293,7 @@ async fn write_for_ever(client: u64, net: Net, seen: Arc<Mutex<Seen>>, mut dice:
                 continue;
             };
             match Scoped::timeout(TRY_MAX, core.propose(envelope.clone())).await {
-                Ok(Ok(Answer::App { revision, outcome })) => {
+                Ok(Ok(ApplyResult::App { revision, outcome })) => {
                     let mut seen = seen.lock();
                     let place = Ledger::decode_outcome(&outcome.0).unwrap_or(u64::MAX);
                     seen.acknowledged.insert(operation, (revision, place));

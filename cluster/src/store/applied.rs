@@ -290,7 +290,7 @@ mod tests {
     use super::*;
     use crate::envelope::LogIdV1;
     use crate::limits::{APPLIED_BAD_KEPT, APPLIED_WRITE_BYTES};
-    use crate::raft::{Frozen, hash_of};
+    use crate::raft::{StateSnapshot, hash_of};
 
     fn on_disk(key: &[u8]) -> bool {
         key.starts_with(b"mh")
@@ -382,7 +382,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let (store, _) = open(folder.path(), None);
         let (head, rows) = fill(&store, 9);
-        let frozen = Frozen {
+        let frozen = StateSnapshot {
             head,
             rows,
             values: store.freeze(),

@@ -19,13 +19,13 @@ use bytes::Bytes;
 use crate::envelope::newer_format;
 use crate::envelope::wire::{Framed, StateHeadV1};
 use crate::limits::{SNAPSHOT_BLOCK_BYTES, SNAPSHOT_BLOCK_BYTES_MAX};
-use crate::raft::{Frozen, OnDisk, Rows, in_memory, row_hash};
+use crate::raft::{OnDisk, Rows, StateSnapshot, in_memory, row_hash};
 
 const MAGIC: &[u8; 8] = b"ARGOSNAP";
 const FORMAT: u32 = 1;
 
 /// Writes a snapshot.
-pub fn write(out: &mut impl Write, state: &Frozen) -> io::Result<()> {
+pub fn write(out: &mut impl Write, state: &StateSnapshot) -> io::Result<()> {
     let mut out = Hashing {
         inner: out,
         context: Context::new(&SHA256),
@@ -239,7 +239,7 @@ mod tests {
         key[3].is_multiple_of(3)
     }
 
-    fn sample() -> Frozen {
+    fn sample() -> StateSnapshot {
         let (mut rows, mut values) = (Rows::new(), Rows::new());
         for n in 0_u32..5_000 {
             let (key, value) = (n.to_be_bytes(), vec![7; n as usize % 300]);
@@ -251,7 +251,7 @@ mod tests {
             state_hash: crate::raft::hash_of(&rows, on_disk).to_be_bytes(),
             ..StateHeadV1::default()
         };
-        Frozen {
+        StateSnapshot {
             head,
             rows,
             values: Arc::new(MemoryValues(values)),

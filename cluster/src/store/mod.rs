@@ -18,14 +18,14 @@ pub use snapshots::SnapshotFolder;
 
 use crate::NodeError;
 use crate::raft::log::DiskLog;
-use crate::raft::{Fatal, OnDisk, Room, StateParts};
+use crate::raft::{DiskReserve, Fatal, OnDisk, StateParts};
 
 /// Everything that a node keeps of the consensus, opened.
 pub struct Storage {
     /// The log and the vote.
     pub log: DiskLog,
     /// The room on the disk for it.
-    pub room: Arc<Room>,
+    pub room: Arc<DiskReserve>,
     /// State found at start, and where it is kept from now on.
     pub state: StateParts,
 }
@@ -36,7 +36,7 @@ pub fn open(folder: &Path, on_disk: OnDisk, fatal: &Fatal) -> Result<Storage, No
     let refused = |what: &str, error: &dyn std::fmt::Display| {
         NodeError(format!("cannot open the {what} in {}: {error}", folder.display()))
     };
-    let room = Arc::new(Room::new(folder.join("log"), folder.join("reserve")));
+    let room = Arc::new(DiskReserve::new(folder.join("log"), folder.join("reserve")));
     room.give_way().map_err(|error| refused("log", &error))?;
     let snapshots = SnapshotFolder::open(&folder.join("snapshots")).map_err(|error| refused("snapshots", &error))?;
     let newest = snapshots

@@ -14,7 +14,8 @@ use super::format;
 use crate::envelope::wire::StateHeadV1;
 use crate::limits::{DIFFERENT_KEPT, SNAPSHOTS_BROKEN_KEPT, SNAPSHOTS_KEPT};
 use crate::raft::{
-    AppliedStore, Frozen, OnDisk, Recovered, SnapshotData, SnapshotReader, SnapshotSink, Snapshots, Unfinished, Writing,
+    AppliedStore, OnDisk, Recovered, SnapshotData, SnapshotReader, SnapshotSink, Snapshots, StateSnapshot, Unfinished,
+    Writing,
 };
 
 const SUFFIX: &str = ".snapshot";
@@ -150,7 +151,7 @@ impl Folder {
         Ok((Unfinished::new(path), file))
     }
 
-    fn write(&self, state: &Frozen) -> io::Result<SnapshotData> {
+    fn write(&self, state: &StateSnapshot) -> io::Result<SnapshotData> {
         let (unfinished, file) = self.unfinished()?;
         let mut out = BufWriter::new(file);
         format::write(&mut out, state)?;
@@ -159,7 +160,7 @@ impl Folder {
     }
 
     /// Writes a state that differs from the majority's under a name that is never read again.
-    fn keep_different(&self, state: &Frozen) -> io::Result<SnapshotData> {
+    fn keep_different(&self, state: &StateSnapshot) -> io::Result<SnapshotData> {
         let (unfinished, file) = self.unfinished()?;
         let mut out = BufWriter::new(file);
         format::write(&mut out, state)?;
@@ -217,12 +218,12 @@ fn on_a_thread(work: impl FnOnce() -> io::Result<SnapshotData> + Send + 'static)
 
 impl Snapshots for SnapshotFolder {
     /// On a thread of its own: a snapshot is rare, and neither apply nor heartbeats wait for the disk.
-    fn write(&self, state: Frozen) -> Writing {
+    fn write(&self, state: StateSnapshot) -> Writing {
         let folder = self.0.clone();
         on_a_thread(move || folder.write(&state))
     }
 
-    fn set_aside(&self, state: Frozen) -> Writing {
+    fn set_aside(&self, state: StateSnapshot) -> Writing {
         let folder = self.0.clone();
         on_a_thread(move || folder.keep_different(&state))
     }
@@ -283,7 +284,7 @@ mod tests {
     use crate::sim::{MemoryStore, MemoryValues};
     use futures_util::FutureExt;
 
-    fn state(index: u64) -> Frozen {
+    fn state(index: u64) -> StateSnapshot {
         let rows = Rows::unit(Arc::from(b"k".as_slice()), Arc::from(index.to_be_bytes().as_slice()));
         let head = StateHeadV1 {
             last: Some(LogIdV1 {
@@ -295,7 +296,7 @@ mod tests {
             state_hash: crate::raft::hash_of(&rows, |_| false).to_be_bytes(),
             ..StateHeadV1::default()
         };
-        Frozen {
+        StateSnapshot {
             head,
             rows: rows.clone(),
             values: Arc::new(MemoryValues(Rows::new())),

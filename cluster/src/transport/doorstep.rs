@@ -16,7 +16,7 @@ const IPV6_SITE_BITS: u32 = 64;
 
 /// All places; clones are handles to the same.
 #[derive(Clone, Default)]
-pub(super) struct Doorstep(Arc<Mutex<BTreeMap<Spot, usize>>>);
+pub(super) struct HandshakeLimiter(Arc<Mutex<BTreeMap<Spot, usize>>>);
 
 /// Which places a connection counts in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,11 +29,11 @@ struct Spot {
 
 /// One place, free again when it is dropped.
 pub(super) struct Place {
-    doorstep: Doorstep,
+    doorstep: HandshakeLimiter,
     spot: Spot,
 }
 
-impl Doorstep {
+impl HandshakeLimiter {
     /// A place for a connection from `from`, if one is free for it.
     pub(super) fn enter(&self, from: IpAddr, member: bool) -> Option<Place> {
         let (all_max, address_max) = if member {
@@ -85,14 +85,14 @@ fn site_of(from: IpAddr) -> IpAddr {
 mod tests {
     use super::*;
 
-    fn fill(doorstep: &Doorstep, from: &str, member: bool) -> Vec<Place> {
+    fn fill(doorstep: &HandshakeLimiter, from: &str, member: bool) -> Vec<Place> {
         let from: IpAddr = from.parse().unwrap();
         std::iter::from_fn(|| doorstep.enter(from, member)).collect()
     }
 
     #[test]
     fn one_address_takes_a_few_places_and_gives_them_back() {
-        let doorstep = Doorstep::default();
+        let doorstep = HandshakeLimiter::default();
         let taken = fill(&doorstep, "10.0.0.1", false);
         assert_eq!(taken.len(), limits::STRANGERS_PER_ADDRESS_MAX);
         assert_eq!(fill(&doorstep, "::ffff:10.0.0.1", false).len(), 0, "the same address");
@@ -114,7 +114,7 @@ mod tests {
 
     #[test]
     fn strangers_who_fill_their_places_leave_the_members_theirs() {
-        let doorstep = Doorstep::default();
+        let doorstep = HandshakeLimiter::default();
         let taken: Vec<_> = (0..=255)
             .flat_map(|n| fill(&doorstep, &format!("10.1.0.{n}"), false))
             .collect();

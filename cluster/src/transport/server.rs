@@ -20,7 +20,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use super::doorstep::{Doorstep, Place};
+use super::doorstep::{HandshakeLimiter, Place};
 use super::messages::{Answers, Messages, answering};
 use super::{Credentials, Incoming, NOT_A_MEMBER, PeerTable, Peers, REMOVED, Refusal, Service, limits, tls};
 use crate::identity::ClusterId;
@@ -88,7 +88,7 @@ pub(crate) async fn listen(
         peers,
         service,
         members: Arc::new(Semaphore::new(limits::CONNECTIONS_MAX)),
-        doorstep: Doorstep::default(),
+        doorstep: HandshakeLimiter::default(),
     };
     let task = tokio::spawn(server.accept(listener));
     Ok(Listening { address, task })
@@ -101,7 +101,7 @@ struct Server {
     peers: Peers,
     service: Arc<dyn Service>,
     members: Arc<Semaphore>,
-    doorstep: Doorstep,
+    doorstep: HandshakeLimiter,
 }
 
 /// A whole answer, or messages that go out as they come.

@@ -19,14 +19,14 @@ use serde_json::{Map, Value, json};
 use super::Route;
 use super::status::{member, name_of};
 use crate::admin::caller::Caller;
-use crate::admin::change::Asked;
+use crate::admin::change::{self, RequestFingerprint};
 use crate::admin::dto::fields::Fields;
 use crate::admin::dto::schema;
 use crate::admin::openapi::{Doc, fields, list, of_type};
 use crate::admin::problem::{Problem, ProblemKind};
 use crate::admin::query::{self, Options, PathPart};
 use crate::admin::select::{self, Glob};
-use crate::admin::{AdminApi, border, change, limits, reseal};
+use crate::admin::{AdminApi, border, limits, reseal};
 use crate::catalog::{AdminRole, Object, Spec};
 use crate::events::Event;
 use crate::units::TimeSpan;
@@ -204,7 +204,7 @@ async fn reseal_one(api: &Arc<AdminApi>, caller: &Caller, object: &Object<Spec>)
     let transaction = transaction.map_err(|error| Problem::new(ProblemKind::NodeOperationFailed, error.to_string()))?;
     let request = border::random().map(RequestId);
     let request = request.map_err(|error| Problem::new(ProblemKind::Internal, error.to_string().to_string()))?;
-    let request = Asked::new(api, request, caller, &[b"reseal", reseal_label(object).as_bytes()]).await?;
+    let request = RequestFingerprint::new(api, request, caller, &[b"reseal", reseal_label(object).as_bytes()]).await?;
     change::make(api, caller, transaction, request).await.map(|_| ())
 }
 

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::admin::caller::Caller;
-use crate::admin::change::Asked;
+use crate::admin::change::RequestFingerprint;
 use crate::admin::dto::Built;
 use crate::admin::problem::ProblemKind;
 use crate::admin::routes::object::take;
@@ -123,7 +123,9 @@ async fn a_change_is_built_again_where_its_object_has_gone_since_it_was_looked_a
     let name = Name::parse("alice").unwrap();
     let kind = Kind::Account;
     let key = ObjectKey { kind, name };
-    let request = Asked::new(&node.api, RequestId([1; 16]), &caller, &[]).await.unwrap();
+    let request = RequestFingerprint::new(&node.api, RequestId([1; 16]), &caller, &[])
+        .await
+        .unwrap();
     let mut tries = Tries::new(request, None, None, 2);
     let gone = Transaction {
         expected: vec![(key.clone(), Expected::Revision(1))],

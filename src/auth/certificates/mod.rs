@@ -14,9 +14,8 @@ use ipnet::IpNet;
 use russh::keys::ssh_key::certificate::CertType;
 use russh::keys::{Algorithm, Certificate, HashAlg, PublicKey};
 
-use super::Refused;
-use super::keys;
-use super::keys::SshKeyError;
+use super::AuthError;
+use super::keys::{self, SshKeyError};
 use super::limits::{CERTIFICATE_PRINCIPALS_MAX, CERTIFICATE_TEXT_BYTES_MAX, PRINCIPALS_TOLD_MAX};
 use crate::catalog::{Account, Authority, AuthorityKind, View};
 use crate::clock::UnixMillis;
@@ -36,23 +35,23 @@ pub enum SshSignatureError {
 }
 
 /// Takes what a session is judged by out of a certificate, or says why it lets nobody in anywhere.
-pub(super) fn read(certificate: &Certificate) -> Result<CertifiedKey, Refused> {
+pub(super) fn read(certificate: &Certificate) -> Result<CertifiedKey, AuthError> {
     if certificate.cert_type() != CertType::User {
-        return Err(Refused::HostCertificate);
+        return Err(AuthError::HostCertificate);
     }
-    signed_well(certificate).map_err(Refused::CertificateSignature)?;
+    signed_well(certificate).map_err(AuthError::CertificateSignature)?;
     let key = PublicKey::new(certificate.public_key().clone(), "");
-    keys::admit(&key, false).map_err(Refused::CertificateKey)?;
+    keys::admit(&key, false).map_err(AuthError::CertificateKey)?;
     let principals = certificate.valid_principals();
     if principals.is_empty() {
-        return Err(Refused::NoPrincipal);
+        return Err(AuthError::NoPrincipal);
     }
     let too_long = |text: &str| text.len() > CERTIFICATE_TEXT_BYTES_MAX;
     if principals.len() > CERTIFICATE_PRINCIPALS_MAX
         || principals.iter().any(|principal| too_long(principal))
         || too_long(certificate.key_id())
     {
-        return Err(Refused::CertificateTooLarge);
+        return Err(AuthError::CertificateTooLarge);
     }
     Ok(CertifiedKey {
         authority_key: keys::admit(&PublicKey::new(certificate.signature_key().clone(), ""), false)?,
@@ -89,7 +88,7 @@ pub(super) fn moment(seconds: u64) -> Option<UnixMillis> {
 }
 
 /// The critical options, all of which must be understood.
-fn sources(certificate: &Certificate) -> Result<Option<Vec<IpNet>>, Refused> {
+fn sources(certificate: &Certificate) -> Result<Option<Vec<IpNet>>, AuthError> {
     let mut sources = None;
     for (option, value) in certificate.critical_options().iter() {
         match option.as_str() {
@@ -102,14 +101,14 @@ fn sources(certificate: &Certificate) -> Result<Option<Vec<IpNet>>, Refused> {
                 };
                 let networks: Option<Vec<IpNet>> = value.split(',').map(network).collect();
 
-                sources = Some(networks.ok_or(Refused::InvalidSourceAddress)?);
+                sources = Some(networks.ok_or(AuthError::InvalidSourceAddress)?);
             }
             "force-command" => {
-                return Err(Refused::ForcedCommand);
+                return Err(AuthError::ForcedCommand);
             }
             other => {
                 let shown = super::shown_claim(other);
-                return Err(Refused::UnknownCriticalOption(shown));
+                return Err(AuthError::UnknownCriticalOption(shown));
             }
         }
     }
@@ -124,7 +123,7 @@ pub(super) fn holds(
     account: (&Name, &Account),
     certified: &CertifiedKey,
     (from, now): (IpAddr, UnixMillis),
-) -> Result<(), Refused> {
+) -> Result<(), AuthError> {
     let Some(service) = view.services.get(service) else {
         return Ok(());
     };
@@ -136,16 +135,16 @@ pub(super) fn holds(
         })
         .peekable();
     if signers.peek().is_none() {
-        return Err(Refused::UntrustedAuthority);
+        return Err(AuthError::UntrustedAuthority);
     }
     for authority in signers {
         not_revoked(authority, certified)?;
     }
     if now < certified.valid_after {
-        return Err(Refused::CertificateNotYetValid);
+        return Err(AuthError::CertificateNotYetValid);
     }
     if certified.valid_before.is_some_and(|end| end <= now) {
-        return Err(Refused::CertificateExpired);
+        return Err(AuthError::CertificateExpired);
     }
     let (name, account) = account;
     let admits = |principal: &String| {
@@ -156,12 +155,12 @@ pub(super) fn holds(
         }
     };
     if !certified.principals.iter().any(admits) {
-        return Err(Refused::WrongPrincipal(for_others(name, account, certified)));
+        return Err(AuthError::WrongPrincipal(for_others(name, account, certified)));
     }
     let from = from.to_canonical();
     let inside = |networks: &Vec<IpNet>| networks.iter().any(|network| network.contains(&from));
     if !certified.sources.as_ref().is_none_or(inside) {
-        return Err(Refused::CertificateNetwork(from));
+        return Err(AuthError::CertificateNetwork(from));
     }
     Ok(())
 }
@@ -178,7 +177,7 @@ fn for_others(name: &Name, account: &Account, certified: &CertifiedKey) -> Strin
     )
 }
 
-fn not_revoked(authority: &Authority, certified: &CertifiedKey) -> Result<(), Refused> {
+fn not_revoked(authority: &Authority, certified: &CertifiedKey) -> Result<(), AuthError> {
     let what = if authority.revoked_serials.contains(&certified.serial) {
         "serial number"
     } else if authority.revoked_ids.contains(&certified.key_id) {
@@ -188,7 +187,7 @@ fn not_revoked(authority: &Authority, certified: &CertifiedKey) -> Result<(), Re
     } else {
         return Ok(());
     };
-    Err(Refused::SshCertificateRevoked(what))
+    Err(AuthError::SshCertificateRevoked(what))
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use russh::keys::key::safe_rng;
 use russh::keys::ssh_key::certificate::Builder;
 
 use super::*;
-use crate::auth::judge::judge;
+use crate::auth::judge::revalidate_session;
 use crate::auth::tests::World;
 use crate::catalog::Service;
 use crate::catalog::testing::object;
@@ -81,7 +81,7 @@ fn judged(view: &View, certified: &CertifiedKey, now: u64) -> Result<(), String>
         service_max: 1,
     };
     let registered = registry.register(SessionId(1), new).unwrap();
-    judge(view, registered.session(), "node-1", at(now)).map_err(|reason| match reason {
+    revalidate_session(view, registered.session(), "node-1", at(now)).map_err(|reason| match reason {
         CloseReason::Revoked(what) => what,
         other => panic!("{other:?}"),
     })

@@ -10,14 +10,14 @@ use zeroize::Zeroizing;
 
 use super::limits::OWN_CHANGES_MAX;
 use super::pool::Answer;
-use super::{Authenticator, Joined, Refused, password, rules};
+use super::{AuthError, Authenticator, Joined, password, rules};
 use crate::catalog::{Account, Object, OwnCredential};
 use crate::ids::Name;
 use crate::session::{Credential, Principal};
 
 /// What a right password is worth.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Proven {
+pub enum PasswordOutcome {
     /// It lets in.
     SignedIn(Principal),
     /// It lets in nowhere until it is changed by [`Authenticator::change_password`].
@@ -34,7 +34,7 @@ pub enum Proven {
 pub enum NotChanged {
     /// The old one does not prove anything; for the journal, not for the peer.
     #[error(transparent)]
-    Refused(Refused),
+    Refused(AuthError),
     /// The new one breaks these rules, each a clause that may be shown to the peer; it can try another.
     #[error("the new password {}", .0.join("; it "))]
     Rules(Vec<String>),
@@ -98,10 +98,10 @@ pub trait ChangeOwnAccount: Send + Sync {
 impl Authenticator {
     /// Whether `proof` of a password, with what the connection has proven `before`, is all that its account must prove:
     /// only then may the password be changed. Who knows one of two proofs must not come by the other.
-    pub fn may_change(&self, proof: &Principal, also: &Beside<'_>) -> Result<(), Refused> {
+    pub fn may_change(&self, proof: &Principal, also: &Beside<'_>) -> Result<(), AuthError> {
         match self.join(also.before, proof.clone(), also.service, also.peer.ip())? {
             Joined::Enough(_) => Ok(()),
-            Joined::Partly(..) => Err(Refused::PasswordChangeNeedsKey),
+            Joined::Partly(..) => Err(AuthError::PasswordChangeNeedsKey),
         }
     }
 
@@ -117,7 +117,7 @@ impl Authenticator {
     ) -> Result<Principal, NotChanged> {
         let from = also.peer.ip();
         let proven = self.prove_password(claimed, old, also.service, from).await;
-        let (Proven::SignedIn(principal) | Proven::MustChange { principal, .. }) =
+        let (PasswordOutcome::SignedIn(principal) | PasswordOutcome::MustChange { principal, .. }) =
             proven.map_err(NotChanged::Refused)?;
         self.may_change(&principal, &also).map_err(NotChanged::Refused)?;
         let unavailable = |reason: &str| NotChanged::Unavailable(reason.to_owned());

@@ -64,7 +64,7 @@ fn text(text: &str) -> Zeroizing<String> {
 }
 
 impl World {
-    async fn prove(&self, password: &str) -> Result<Proven, Refused> {
+    async fn prove(&self, password: &str) -> Result<PasswordOutcome, AuthError> {
         let service = Name::parse("sftp").unwrap();
         self.authenticator
             .prove_password("alice", text(password), &service, HERE)
@@ -101,7 +101,7 @@ async fn a_password_that_must_be_changed_lets_in_only_after_it_was() {
     let (world, catalog) = world(must_change("first secret"), false);
     assert!(matches!(
         world.prove("first secret").await,
-        Ok(Proven::MustChange { .. })
+        Ok(PasswordOutcome::MustChange { .. })
     ));
     assert!(world.prove("wrong").await.is_err());
     let service = Name::parse("sftp").unwrap();
@@ -111,7 +111,10 @@ async fn a_password_that_must_be_changed_lets_in_only_after_it_was() {
     assert!(plain.await.unwrap_err().to_string().contains("must be changed"));
 
     let principal = world.change("first secret", "second secret").await.unwrap();
-    assert_eq!(world.prove("second secret").await, Ok(Proven::SignedIn(principal)));
+    assert_eq!(
+        world.prove("second secret").await,
+        Ok(PasswordOutcome::SignedIn(principal))
+    );
     assert!(world.prove("first secret").await.is_err());
     let asked = catalog.asked.lock();
     let [change] = asked.as_slice() else {
@@ -139,7 +142,7 @@ async fn a_password_that_is_too_old_must_be_changed() {
             ..PasswordRules::default()
         });
         let proven = world.prove("a secret").await.unwrap();
-        let found = matches!(proven, Proven::MustChange { .. });
+        let found = matches!(proven, PasswordOutcome::MustChange { .. });
         assert_eq!(found, must, "{changed_at:?} days old, at most {days_max:?}");
     };
     check(Some(9), Some(10), false).await;
@@ -214,7 +217,7 @@ async fn where_a_key_must_be_proven_too_the_password_alone_changes_nothing() {
     };
     refused(world.change("first secret", "second secret").await, "key be proven");
     // The password is no second proof next to itself.
-    let Ok(Proven::MustChange { principal, .. }) = world.prove("first secret").await else {
+    let Ok(PasswordOutcome::MustChange { principal, .. }) = world.prove("first secret").await else {
         panic!("it must be changed");
     };
     let twice = world

@@ -11,7 +11,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::proofs::admitted;
-use super::{Authenticator, Refused};
+use super::{AuthError, Authenticator};
 use crate::catalog::{Account, Authority, AuthorityKind, ClientCertificates, Service, View};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
@@ -28,15 +28,15 @@ impl Authenticator {
         &self,
         shown: &[rustls_pki_types::CertificateDer<'_>],
         service: &Name,
-    ) -> Result<Option<Arc<ClientCertificate>>, Refused> {
+    ) -> Result<Option<Arc<ClientCertificate>>, AuthError> {
         if shown.is_empty() {
             return Ok(None);
         }
         let shown: Result<Vec<_>, _> = shown.iter().map(|der| Certificate::read(der)).collect();
-        let shown = shown.map_err(Refused::InvalidCertificate)?;
+        let shown = shown.map_err(AuthError::InvalidCertificate)?;
         let view = (self.inner.views)();
         let Some(object) = view.services.get(service) else {
-            return Err(Refused::ServiceRemoved);
+            return Err(AuthError::ServiceRemoved);
         };
         let authorities: Vec<_> = trusted_by(&view, &object.spec).collect();
         let anchors = authorities
@@ -58,7 +58,7 @@ impl Authenticator {
         certificate: &Arc<ClientCertificate>,
         service: &Name,
         from: IpAddr,
-    ) -> Result<Principal, Refused> {
+    ) -> Result<Principal, AuthError> {
         self.keeps_out(claimed, from)?;
         let view = (self.inner.views)();
         let scene = self.scene(&view, service, from);
@@ -83,19 +83,19 @@ impl Authenticator {
 
     /// Whether a session may begin through `service` by what `principal` has shown. A connection may be older than the
     /// service's demand for certificates: its client was asked for none.
-    pub fn has_shown_enough(&self, principal: &Principal, service: &Name) -> Result<(), Refused> {
+    pub fn has_shown_enough(&self, principal: &Principal, service: &Name) -> Result<(), AuthError> {
         let view = (self.inner.views)();
         let required = view.services.get(service).is_some_and(|service| {
             service.spec.kind.is_tls() && service.spec.tls.client_certificates == ClientCertificates::Required
         });
         if required && !principal.credential.has_client_certificate() {
-            return Err(Refused::ClientCertificateRequired);
+            return Err(AuthError::ClientCertificateRequired);
         }
         Ok(())
     }
 
     /// Whether this certificate may still be used with `service`, by the latest view.
-    pub fn still_trusts(&self, certificate: &ClientCertificate, service: &Name) -> Result<(), Refused> {
+    pub fn still_trusts(&self, certificate: &ClientCertificate, service: &Name) -> Result<(), AuthError> {
         let view = (self.inner.views)();
         trusted(&view, service, certificate, self.inner.clock.now())
     }
@@ -120,12 +120,12 @@ pub(super) fn trusted(
     service: &Name,
     certificate: &ClientCertificate,
     now: UnixMillis,
-) -> Result<(), Refused> {
+) -> Result<(), AuthError> {
     let Some(service) = view.services.get(service) else {
         return Ok(());
     };
     if service.spec.tls.client_certificates == ClientCertificates::Off {
-        return Err(Refused::ClientCertificatesOff);
+        return Err(AuthError::ClientCertificatesOff);
     }
     let authorities: Vec<&Authority> = trusted_by(view, &service.spec)
         .map(|(_, authority)| authority)
@@ -140,17 +140,17 @@ pub(super) fn trusted(
     let is_trusted = anchors.peek().is_some();
     // One that is trusted by itself may be revoked by another above it.
     if certificate.path.iter().any(is_revoked) || (is_trusted && anchors.all(|anchor| is_taken_back(anchor, lists()))) {
-        return Err(Refused::CertificateRevoked);
+        return Err(AuthError::CertificateRevoked);
     }
     if !is_trusted {
-        return Err(Refused::UntrustedAuthority);
+        return Err(AuthError::UntrustedAuthority);
     }
     if now < certificate.not_before {
-        return Err(Refused::CertificateNotYetValid);
+        return Err(AuthError::CertificateNotYetValid);
     }
     // The second that it names is the last one.
     if now.0 >= certificate.not_after.0.saturating_add(1000) {
-        return Err(Refused::CertificateExpired);
+        return Err(AuthError::CertificateExpired);
     }
     Ok(())
 }
@@ -161,11 +161,11 @@ fn judged_by_fresh_lists<'a>(
     authorities: impl Iterator<Item = &'a Authority>,
     certificate: &ClientCertificate,
     now: UnixMillis,
-) -> Result<(), Refused> {
+) -> Result<(), AuthError> {
     let judges = |list: &[u8]| certificate.path.iter().any(|(issuer, _)| issuer.as_slice() == list);
     let mut due = authorities.flat_map(Authority::lists_due);
     if due.any(|(issuer, due)| due < now && judges(issuer)) {
-        return Err(Refused::StaleCrl);
+        return Err(AuthError::StaleCrl);
     }
     Ok(())
 }
@@ -176,7 +176,7 @@ pub(super) fn still_shown(
     service: &Name,
     certificate: &ClientCertificate,
     now: UnixMillis,
-) -> Result<(), Refused> {
+) -> Result<(), AuthError> {
     let asked = view.services.get(service);
     match asked.map(|service| service.spec.tls.client_certificates) {
         None | Some(ClientCertificates::Off) => Ok(()),
@@ -185,11 +185,11 @@ pub(super) fn still_shown(
 }
 
 /// Whether the account names this certificate.
-pub(super) fn lets_in(account: &Account, certificate: &ClientCertificate) -> Result<(), Refused> {
+pub(super) fn lets_in(account: &Account, certificate: &ClientCertificate) -> Result<(), AuthError> {
     let named = account.certificates.iter().any(|rule| rule.takes(certificate));
     named
         .then_some(())
-        .ok_or_else(|| Refused::WrongSubject(certificate.subject.clone()))
+        .ok_or_else(|| AuthError::WrongSubject(certificate.subject.clone()))
 }
 
 #[cfg(test)]

@@ -5,10 +5,9 @@
 
 use std::net::IpAddr;
 
-use super::Refused;
 use super::bans::Bans;
 use super::password::digest;
-use super::{certificates, client_certificates, hours};
+use super::{AuthError, certificates, client_certificates, hours};
 use crate::catalog::{Account, Network, Object, RequiredAuth, Service, View, inherit};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
@@ -21,11 +20,11 @@ const MILLIS_OF_DAY: i64 = 24 * 3600 * 1000;
 /// and the service admits it. [`CloseReason::ServiceOff`] means that nothing else stands against it.
 ///
 /// A session that once held is marked as one that used its account.
-pub fn judge(view: &View, session: &Session, node: &str, now: UnixMillis) -> Result<(), CloseReason> {
+pub fn revalidate_session(view: &View, session: &Session, node: &str, now: UnixMillis) -> Result<(), CloseReason> {
     judge_among(&Bans::of(view), view, session, node, now)
 }
 
-/// [`judge`] for many sessions: `bans` are those of `view`.
+/// [`revalidate_session`] for many sessions: `bans` are those of `view`.
 pub fn judge_among(
     bans: &Bans,
     view: &View,
@@ -38,7 +37,7 @@ pub fn judge_among(
     let account = view
         .account(session.account().as_str())
         .ok_or_else(|| revoked("the account was deleted".to_owned()))?;
-    let scene = Scene {
+    let scene = AuthContext {
         view,
         service: &session.service,
         from,
@@ -67,22 +66,22 @@ pub fn judge_among(
 }
 
 /// Whether the account may be used from `from` at `now`, whatever the credential.
-pub(super) fn standing(account: &Account, from: IpAddr, now: UnixMillis) -> Result<(), Refused> {
+pub(super) fn standing(account: &Account, from: IpAddr, now: UnixMillis) -> Result<(), AuthError> {
     if !account.enabled {
-        return Err(Refused::AccountDisabled);
+        return Err(AuthError::AccountDisabled);
     }
     if account.expires_at.is_some_and(|at| at <= now) {
-        return Err(Refused::AccountExpired);
+        return Err(AuthError::AccountExpired);
     }
     let from = from.to_canonical();
     if !within(&account.allowed_networks, from) {
-        return Err(Refused::AccountNetwork(from));
+        return Err(AuthError::AccountNetwork(from));
     }
-    hours::within(&account.restrictions.hours, now).map_err(Refused::AccountHours)
+    hours::within(&account.restrictions.hours, now).map_err(AuthError::AccountHours)
 }
 
 /// Whether the account was used, or changed, lately enough before `at`.
-fn in_use(view: &View, account: &Object<Account>, at: UnixMillis) -> Result<(), Refused> {
+fn in_use(view: &View, account: &Object<Account>, at: UnixMillis) -> Result<(), AuthError> {
     let settings = view.settings.get(crate::catalog::settings::SETTINGS_NAME);
     let Some(max_inactivity) = settings.and_then(|settings| settings.spec.max_inactivity) else {
         return Ok(());
@@ -92,7 +91,7 @@ fn in_use(view: &View, account: &Object<Account>, at: UnixMillis) -> Result<(), 
     let seen = view.seen.get(&account.name).map_or(i64::MIN, |day| i64::from(*day));
     let last = seen.max(day_of(account.changed_at));
     if day_of(at).saturating_sub(last) > days_max {
-        return Err(Refused::AccountInactive(days_max));
+        return Err(AuthError::AccountInactive(days_max));
     }
     Ok(())
 }
@@ -104,11 +103,11 @@ fn admitted(
     account: &Object<Account>,
     from: IpAddr,
     now: UnixMillis,
-) -> Result<(), Refused> {
+) -> Result<(), AuthError> {
     if !within(&service.allowed_networks, from) {
-        return Err(Refused::ServiceNetwork(from));
+        return Err(AuthError::ServiceNetwork(from));
     }
-    hours::within(&service.restrictions.hours, now).map_err(Refused::ServiceHours)?;
+    hours::within(&service.restrictions.hours, now).map_err(AuthError::ServiceHours)?;
     let for_all = service.accounts.is_empty() && service.groups.is_empty();
     if for_all || service.accounts.contains(&account.name) {
         return Ok(());
@@ -121,7 +120,7 @@ fn admitted(
     if is_member {
         return Ok(());
     }
-    Err(Refused::ServiceNotAllowed)
+    Err(AuthError::ServiceNotAllowed)
 }
 
 /// Whether `networks` hold `address`; none: any.
@@ -130,7 +129,7 @@ fn within(networks: &[Network], address: IpAddr) -> bool {
 }
 
 /// Whether what was proven is what the account asks for.
-pub(super) fn enough(proofs: RequiredAuth, credential: &Credential) -> Result<(), Refused> {
+pub(super) fn enough(proofs: RequiredAuth, credential: &Credential) -> Result<(), AuthError> {
     let (password, key) = (credential.has_password(), credential.has_key());
     match proofs {
         // Whoever made it had proven everything.
@@ -139,24 +138,24 @@ pub(super) fn enough(proofs: RequiredAuth, credential: &Credential) -> Result<()
         RequiredAuth::Password if password => Ok(()),
         RequiredAuth::Key if key => Ok(()),
         RequiredAuth::PasswordAndKey if password && key => Ok(()),
-        RequiredAuth::Password => Err(Refused::PasswordRequired),
-        RequiredAuth::Key => Err(Refused::KeyRequired),
-        RequiredAuth::PasswordAndKey => Err(Refused::PasswordAndKeyRequired),
+        RequiredAuth::Password => Err(AuthError::PasswordRequired),
+        RequiredAuth::Key => Err(AuthError::KeyRequired),
+        RequiredAuth::PasswordAndKey => Err(AuthError::PasswordAndKeyRequired),
     }
 }
 
 /// Where and when something is asked.
 #[derive(Clone, Copy)]
-pub(super) struct Scene<'a> {
+pub(super) struct AuthContext<'a> {
     pub(super) view: &'a View,
     pub(super) service: &'a Name,
     pub(super) from: IpAddr,
     pub(super) now: UnixMillis,
 }
 
-impl Scene<'_> {
+impl AuthContext<'_> {
     /// Whether the account may sign in, whatever the credential. A service that is gone is no reason here.
-    pub(super) fn may_sign_in(&self, account: &Object<Account>) -> Result<(), Refused> {
+    pub(super) fn may_sign_in(&self, account: &Object<Account>) -> Result<(), AuthError> {
         #[cfg(feature = "planted")]
         if crate::planted::is(crate::planted::Bug::LetDisabledIn) {
             return Ok(());
@@ -175,31 +174,31 @@ impl Scene<'_> {
         name: &Name,
         account: &Account,
         credential: &Credential,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), AuthError> {
         match credential {
             Credential::Password { hash_digest } => match &account.password {
-                None => Err(Refused::PasswordRemoved),
-                Some(hash) if digest(&hash.0) != *hash_digest => Err(Refused::PasswordChanged),
+                None => Err(AuthError::PasswordRemoved),
+                Some(hash) if digest(&hash.0) != *hash_digest => Err(AuthError::PasswordChanged),
                 Some(_) => Ok(()),
             },
             Credential::Key { key, fingerprint } => {
                 let mut found = account.keys.iter().filter(|known| known.key == *key).peekable();
                 if found.peek().is_none() {
-                    return Err(Refused::UnknownKey(fingerprint.clone()));
+                    return Err(AuthError::UnknownKey(fingerprint.clone()));
                 }
                 if found.all(|known| known.expires_at.is_some_and(|at| at <= self.now)) {
-                    return Err(Refused::KeyExpired(fingerprint.clone()));
+                    return Err(AuthError::KeyExpired(fingerprint.clone()));
                 }
                 if key.starts_with(super::algorithms::DSA) && !self.takes_dsa() {
-                    return Err(Refused::DsaNotAllowed);
+                    return Err(AuthError::DsaNotAllowed);
                 }
                 Ok(())
             }
             Credential::Token { secret_hash, .. } => {
                 let token = account.tokens.iter().find(|token| token.secret_hash == *secret_hash);
-                let token = token.ok_or(Refused::TokenDeleted)?;
+                let token = token.ok_or(AuthError::TokenDeleted)?;
                 match token.expires_at {
-                    Some(at) if at <= self.now => Err(Refused::TokenExpired),
+                    Some(at) if at <= self.now => Err(AuthError::TokenExpired),
                     _ => Ok(()),
                 }
             }

@@ -48,7 +48,7 @@ fn check(now: UnixMillis, change: impl FnOnce(&mut View), word: Option<&str>) {
         service_max: 1,
     };
     let registered = Arc::new(Registry::default()).register(SessionId(1), new).unwrap();
-    let alone = judge(&view, registered.session(), "node-1", now);
+    let alone = revalidate_session(&view, registered.session(), "node-1", now);
     let bans = Bans::of(&view);
     assert_eq!(judge_among(&bans, &view, registered.session(), "node-1", now), alone);
     match (alone, word) {

@@ -18,9 +18,8 @@ use zeroize::Zeroizing;
 
 use super::change::{NotWritten, OwnChange};
 use super::limits::{OWN_CHANGE_TRIES, OWN_CHANGES_MAX, OWN_CHANGES_WITHIN_MILLIS, TOKEN_BYTES_MAX};
-use super::password::RandomError;
-use super::password::random;
-use super::{Authenticator, Refused, keys};
+use super::password::{RandomError, random};
+use super::{AuthError, Authenticator, keys};
 use crate::catalog::limits::{KEYS_MAX, TEXT_BYTES_MAX, TOKENS_MAX};
 use crate::catalog::{Account, AccountToken, AuthorizedKey, Object, OwnCredential, TokenScope};
 use crate::clock::UnixMillis;
@@ -32,7 +31,7 @@ pub const TOKEN_PREFIX: &str = "argosy_account_";
 
 /// Why an account did not change itself. Each text is for the peer, a sentence without its full stop.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum NotOwn {
+pub enum SelfServiceError {
     /// An administrator has forbidden it, or what it came by is not enough.
     #[error("{0}")]
     Forbidden(String),
@@ -85,11 +84,11 @@ pub fn fingerprint_of(key: &AuthorizedKey) -> String {
 }
 
 /// Whether `own` may be changed by the account itself.
-pub fn may_change_own(account: &Account, own: OwnCredential) -> Result<(), NotOwn> {
+pub fn may_change_own(account: &Account, own: OwnCredential) -> Result<(), SelfServiceError> {
     if account.locked_credentials.contains(&own) {
         let what = own.as_str();
         let text = format!("An administrator keeps the {what} of this account: ask one for a change");
-        return Err(NotOwn::Forbidden(text));
+        return Err(SelfServiceError::Forbidden(text));
     }
     Ok(())
 }
@@ -105,21 +104,21 @@ impl Authenticator {
         claimed: Option<&str>,
         service: &Name,
         from: IpAddr,
-    ) -> Result<Principal, Refused> {
-        let name = account_of(shown).ok_or(Refused::MalformedToken)?;
+    ) -> Result<Principal, AuthError> {
+        let name = account_of(shown).ok_or(AuthError::MalformedToken)?;
         if claimed.is_some_and(|claimed| claimed != name.as_str()) {
-            return Err(Refused::TokenOfOtherAccount);
+            return Err(AuthError::TokenOfOtherAccount);
         }
         self.keeps_out(name.as_str(), from)?;
         self.fresh()?;
         let view = (self.inner.views)();
         let scene = self.scene(&view, service, from);
         let account = view.account(name.as_str());
-        let account = account.ok_or(Refused::UnknownAccount)?;
+        let account = account.ok_or(AuthError::UnknownAccount)?;
         let secret_hash = hash(shown);
         let tokens = &account.spec.tokens;
         let token = tokens.iter().find(|token| token.secret_hash == secret_hash);
-        let token = token.ok_or(Refused::UnknownToken)?;
+        let token = token.ok_or(AuthError::UnknownToken)?;
         let credential = Credential::Token {
             secret_hash,
             name: token.name.clone(),
@@ -135,11 +134,16 @@ impl Authenticator {
     /// Makes a token for the account behind `session`; the answer is the only one that holds its secret.
     ///
     /// # Errors
-    /// See [`NotOwn`].
-    pub async fn make_token(&self, session: &Session, node: &str, new: NewToken) -> Result<Zeroizing<String>, NotOwn> {
+    /// See [`SelfServiceError`].
+    pub async fn make_token(
+        &self,
+        session: &Session,
+        node: &str,
+        new: NewToken,
+    ) -> Result<Zeroizing<String>, SelfServiceError> {
         let now = self.inner.clock.now();
         ends_later(new.expires_at, now)?;
-        let secret = new_secret(session.account()).map_err(|error| NotOwn::Unavailable(error.to_string()))?;
+        let secret = new_secret(session.account()).map_err(|error| SelfServiceError::Unavailable(error.to_string()))?;
         let what = What {
             own: OwnCredential::Tokens,
             change: "token-created",
@@ -155,7 +159,7 @@ impl Authenticator {
         let add = |account: &mut Account| {
             if account.tokens.iter().any(|known| known.name == token.name) {
                 let text = format!("You have a token named \"{}\" already: choose another name", token.name);
-                return Err(NotOwn::Invalid(text));
+                return Err(SelfServiceError::Invalid(text));
             }
             // One that has ended only takes room.
             account
@@ -163,7 +167,7 @@ impl Authenticator {
                 .retain(|known| known.expires_at.is_none_or(|at| at > now));
             if account.tokens.len() >= TOKENS_MAX {
                 let text = format!("You have {TOKENS_MAX} tokens, and no more are kept: delete one that is not needed");
-                return Err(NotOwn::Invalid(text));
+                return Err(SelfServiceError::Invalid(text));
             }
             account.tokens.push(token.clone());
             Ok(())
@@ -175,8 +179,8 @@ impl Authenticator {
     /// Deletes a token: what was let in by it ends on every node.
     ///
     /// # Errors
-    /// See [`NotOwn`].
-    pub async fn delete_token(&self, session: &Session, node: &str, name: &str) -> Result<(), NotOwn> {
+    /// See [`SelfServiceError`].
+    pub async fn delete_token(&self, session: &Session, node: &str, name: &str) -> Result<(), SelfServiceError> {
         let what = What {
             own: OwnCredential::Tokens,
             change: "token-deleted",
@@ -187,7 +191,7 @@ impl Authenticator {
             account.tokens.retain(|token| token.name.as_str() != name);
             (account.tokens.len() < before)
                 .then_some(())
-                .ok_or_else(|| NotOwn::Missing("There is no token of this name".to_owned()))
+                .ok_or_else(|| SelfServiceError::Missing("There is no token of this name".to_owned()))
         };
         self.change_own(session, node, what, delete).await
     }
@@ -195,17 +199,17 @@ impl Authenticator {
     /// Adds an SSH key to the account behind `session`; gives its fingerprint.
     ///
     /// # Errors
-    /// See [`NotOwn`].
-    pub async fn add_key(&self, session: &Session, node: &str, new: NewKey) -> Result<String, NotOwn> {
+    /// See [`SelfServiceError`].
+    pub async fn add_key(&self, session: &Session, node: &str, new: NewKey) -> Result<String, SelfServiceError> {
         ends_later(new.expires_at, self.inner.clock.now())?;
         let view = (self.inner.views)();
         let legacy_dsa = view.services.values().any(|service| service.spec.ssh.legacy_dsa);
         let (key, in_line) = keys::parse_users_key(&new.line, legacy_dsa)
-            .map_err(|reason| NotOwn::Invalid(format!("The key was not taken: {reason}")))?;
+            .map_err(|reason| SelfServiceError::Invalid(format!("The key was not taken: {reason}")))?;
         let comment = new.comment.filter(|comment| !comment.is_empty()).unwrap_or(in_line);
         if comment.len() > TEXT_BYTES_MAX || comment.chars().any(char::is_control) {
             let text = format!("The comment must be one line of at most {TEXT_BYTES_MAX} bytes");
-            return Err(NotOwn::Invalid(text));
+            return Err(SelfServiceError::Invalid(text));
         }
         let key = AuthorizedKey {
             key,
@@ -220,11 +224,11 @@ impl Authenticator {
         };
         let add = |account: &mut Account| {
             if account.keys.iter().any(|known| known.key == key.key) {
-                return Err(NotOwn::Invalid("You have this key already".to_owned()));
+                return Err(SelfServiceError::Invalid("You have this key already".to_owned()));
             }
             if account.keys.len() >= KEYS_MAX {
                 let text = format!("You have {KEYS_MAX} keys, and no more are kept: delete one that is not needed");
-                return Err(NotOwn::Invalid(text));
+                return Err(SelfServiceError::Invalid(text));
             }
             account.keys.push(key.clone());
             Ok(())
@@ -236,8 +240,8 @@ impl Authenticator {
     /// Deletes an SSH key: what was let in by it ends on every node.
     ///
     /// # Errors
-    /// See [`NotOwn`].
-    pub async fn delete_key(&self, session: &Session, node: &str, fingerprint: &str) -> Result<(), NotOwn> {
+    /// See [`SelfServiceError`].
+    pub async fn delete_key(&self, session: &Session, node: &str, fingerprint: &str) -> Result<(), SelfServiceError> {
         let what = What {
             own: OwnCredential::Keys,
             change: "key-deleted",
@@ -248,7 +252,7 @@ impl Authenticator {
             account.keys.retain(|key| fingerprint_of(key) != fingerprint);
             (account.keys.len() < before)
                 .then_some(())
-                .ok_or_else(|| NotOwn::Missing("There is no key of this fingerprint".to_owned()))
+                .ok_or_else(|| SelfServiceError::Missing("There is no key of this fingerprint".to_owned()))
         };
         self.change_own(session, node, what, delete).await
     }
@@ -259,18 +263,18 @@ impl Authenticator {
         session: &Session,
         node: &str,
         what: What,
-        edit: impl Fn(&mut Account) -> Result<(), NotOwn>,
-    ) -> Result<(), NotOwn> {
-        let unavailable = |text: &str| NotOwn::Unavailable(text.to_owned());
+        edit: impl Fn(&mut Account) -> Result<(), SelfServiceError>,
+    ) -> Result<(), SelfServiceError> {
+        let unavailable = |text: &str| SelfServiceError::Unavailable(text.to_owned());
         if session.principal.credential.token().is_some() {
             let text = "A token changes nothing of its account: sign in with the name and the password";
-            return Err(NotOwn::Forbidden(text.to_owned()));
+            return Err(SelfServiceError::Forbidden(text.to_owned()));
         }
         let port = self.inner.changes.get();
         let port = port.ok_or_else(|| unavailable("Accounts cannot be changed here"))?;
         for _ in 0..OWN_CHANGE_TRIES {
             let view = (self.inner.views)();
-            let over = |_| NotOwn::Forbidden("You are signed in no more: sign in again".to_owned());
+            let over = |_| SelfServiceError::Forbidden("You are signed in no more: sign in again".to_owned());
             self.judge_new(session, node).map_err(over)?;
             let account: Option<Arc<Object<Account>>> = view.accounts.get(session.account());
             let account = account.ok_or_else(|| unavailable("The account is gone"))?;
@@ -293,7 +297,9 @@ impl Authenticator {
                 Err(NotWritten::Stale) => {}
                 Err(NotWritten::Refused(reason)) => {
                     tracing::warn!(account = %session.account(), reason, "an account could not change itself");
-                    return Err(NotOwn::Forbidden("The cluster has refused the change".to_owned()));
+                    return Err(SelfServiceError::Forbidden(
+                        "The cluster has refused the change".to_owned(),
+                    ));
                 }
                 Err(NotWritten::Unknown(reason)) => {
                     tracing::warn!(account = %session.account(), reason, "it is not known whether an account was changed");
@@ -309,7 +315,7 @@ impl Authenticator {
 
 impl Authenticator {
     /// Counts a change that `account` makes of itself, and refuses one too many.
-    pub(super) fn count_own(&self, account: &Name) -> Result<(), NotOwn> {
+    pub(super) fn count_own(&self, account: &Name) -> Result<(), SelfServiceError> {
         let now = self.inner.clock.now();
         let mut counts = self.inner.own_changes.lock();
         let known = counts.get(account).copied();
@@ -318,16 +324,16 @@ impl Authenticator {
         let (since, count) = known.unwrap_or((now, 0));
         if count >= OWN_CHANGES_MAX {
             let text = format!("You have made {OWN_CHANGES_MAX} changes within an hour: go on later");
-            return Err(NotOwn::TooMany(text));
+            return Err(SelfServiceError::TooMany(text));
         }
         counts.put(account.clone(), (since, count + 1));
         Ok(())
     }
 }
 
-fn ends_later(expires_at: Option<UnixMillis>, now: UnixMillis) -> Result<(), NotOwn> {
+fn ends_later(expires_at: Option<UnixMillis>, now: UnixMillis) -> Result<(), SelfServiceError> {
     match expires_at {
-        Some(at) if at <= now => Err(NotOwn::Invalid("The end lies in the past".to_owned())),
+        Some(at) if at <= now => Err(SelfServiceError::Invalid("The end lies in the past".to_owned())),
         _ => Ok(()),
     }
 }

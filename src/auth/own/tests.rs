@@ -100,7 +100,7 @@ impl Own {
         })
     }
 
-    async fn make(&self, name: &str, expires_at: Option<UnixMillis>) -> Result<Zeroizing<String>, NotOwn> {
+    async fn make(&self, name: &str, expires_at: Option<UnixMillis>) -> Result<Zeroizing<String>, SelfServiceError> {
         let new = NewToken {
             name: Name::parse(name).unwrap(),
             scope: TokenScope {
@@ -204,8 +204,14 @@ async fn what_is_no_token_is_refused() {
 async fn tokens_are_bounded_and_a_name_is_used_once() {
     let own = Own::with(with_key());
     own.make("laptop", None).await.unwrap();
-    assert!(matches!(own.make("laptop", None).await, Err(NotOwn::Invalid(_))));
-    assert!(matches!(own.make("past", Some(NOW)).await, Err(NotOwn::Invalid(_))));
+    assert!(matches!(
+        own.make("laptop", None).await,
+        Err(SelfServiceError::Invalid(_))
+    ));
+    assert!(matches!(
+        own.make("past", Some(NOW)).await,
+        Err(SelfServiceError::Invalid(_))
+    ));
     for number in 1..TOKENS_MAX {
         own.make(&format!("t{number}"), None).await.unwrap();
     }
@@ -231,7 +237,7 @@ async fn an_account_changes_its_keys_and_tokens_also_while_others_change_it_but_
     let line = format!("{KEY} alice@laptop\n");
     let fingerprint = authenticator.add_key(session, "node-1", key(&line)).await.unwrap();
     let twice = authenticator.add_key(session, "node-1", key(&line)).await;
-    assert!(matches!(twice, Err(NotOwn::Invalid(_))), "{twice:?}");
+    assert!(matches!(twice, Err(SelfServiceError::Invalid(_))), "{twice:?}");
     let private = authenticator
         .add_key(session, "node-1", key("-----BEGIN PRIVATE KEY-----"))
         .await;
@@ -241,14 +247,14 @@ async fn an_account_changes_its_keys_and_tokens_also_while_others_change_it_but_
     let refused = authenticator
         .delete_key(by_token.session(), "node-1", &fingerprint)
         .await;
-    assert!(matches!(refused, Err(NotOwn::Forbidden(_))), "{refused:?}");
+    assert!(matches!(refused, Err(SelfServiceError::Forbidden(_))), "{refused:?}");
     for (gone, found) in [("SHA256:none", false), (&*fingerprint, true), (&*fingerprint, false)] {
         let deleted = authenticator.delete_key(session, "node-1", gone).await;
         assert_eq!(deleted.is_ok(), found, "{gone}: {deleted:?}");
     }
     authenticator.delete_token(session, "node-1", "laptop").await.unwrap();
     let missing = authenticator.delete_token(session, "node-1", "laptop").await;
-    assert!(matches!(missing, Err(NotOwn::Missing(_))), "{missing:?}");
+    assert!(matches!(missing, Err(SelfServiceError::Missing(_))), "{missing:?}");
     let told = own.catalog.told.lock().clone();
     let expected = [
         ("key-added", &*fingerprint),
@@ -260,7 +266,7 @@ async fn an_account_changes_its_keys_and_tokens_also_while_others_change_it_but_
     // What it came by was taken away: it changes nothing any more.
     own.change(|alice| alice.keys.clear());
     let late = authenticator.add_key(session, "node-1", key(&line)).await;
-    assert!(matches!(late, Err(NotOwn::Forbidden(_))), "{late:?}");
+    assert!(matches!(late, Err(SelfServiceError::Forbidden(_))), "{late:?}");
 }
 
 #[tokio::test]
@@ -270,7 +276,7 @@ async fn what_an_administrator_keeps_the_account_does_not_change() {
         ..with_key()
     });
     let refused = own.make("laptop", None).await;
-    assert!(matches!(refused, Err(NotOwn::Forbidden(_))), "{refused:?}");
+    assert!(matches!(refused, Err(SelfServiceError::Forbidden(_))), "{refused:?}");
     own.change(|alice| alice.locked_credentials = vec![OwnCredential::Keys]);
     own.make("laptop", None).await.unwrap();
 }
@@ -288,7 +294,10 @@ async fn an_account_cannot_fill_the_history_with_changes_of_itself() {
         own.make("laptop", None).await.unwrap();
         delete().await.unwrap();
     }
-    assert!(matches!(own.make("laptop", None).await, Err(NotOwn::TooMany(_))));
+    assert!(matches!(
+        own.make("laptop", None).await,
+        Err(SelfServiceError::TooMany(_))
+    ));
     let later = UnixMillis(NOW.0 + OWN_CHANGES_WITHIN_MILLIS);
     own.world.authenticator.inner.clock.set(later);
     own.make("laptop", None).await.unwrap();

@@ -72,7 +72,7 @@ impl Leader for Alone {
 
 /// What keeps a try out.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum KeptOut {
+pub(super) enum Lockout {
     /// Before anything is looked at; the address knows it by now.
     AtOnce(String),
     /// After the proof was looked at, as if it were wrong, so that nobody learns that the account exists.
@@ -141,21 +141,21 @@ impl Throttle {
     }
 
     /// What keeps a try out, if anything does.
-    pub(super) fn keeps_out(&self, claimed: &str, from: IpAddr, proof: Proof) -> Option<KeptOut> {
+    pub(super) fn keeps_out(&self, claimed: &str, from: IpAddr, proof: Proof) -> Option<Lockout> {
         let view = (self.views)();
         let (index, now) = (self.bans.of(&view), self.clock.now());
         if let Some(kept) = index.address(from, now) {
-            return Some(KeptOut::AtOnce(format!("{from} is {kept}")));
+            return Some(Lockout::AtOnce(format!("{from} is {kept}")));
         }
         // The neighbours of who guesses keep their keys, their sessions, and passwords where they signed in from of late.
         if proof == Proof::Password
             && let Some(kept) = index.passwords(from, now)
             && !self.is_known(claimed, from)
         {
-            return Some(KeptOut::AtOnce(format!("passwords from {from} are {kept}")));
+            return Some(Lockout::AtOnce(format!("passwords from {from} are {kept}")));
         }
         if let Some(kept) = self.account_ban(&index, claimed, from, proof) {
-            return Some(KeptOut::AfterTheProof(format!("the account is {kept}")));
+            return Some(Lockout::AfterTheProof(format!("the account is {kept}")));
         }
         self.over_share(&view.settings(), claimed, from, proof)
     }
@@ -169,7 +169,7 @@ impl Throttle {
     }
 
     /// Without a leader this node's own count decides, by its share of the limit.
-    fn over_share(&self, settings: &Settings, claimed: &str, from: IpAddr, proof: Proof) -> Option<KeptOut> {
+    fn over_share(&self, settings: &Settings, claimed: &str, from: IpAddr, proof: Proof) -> Option<Lockout> {
         if proof == Proof::Key || is_allowed(settings, from) {
             return None;
         }
@@ -188,7 +188,7 @@ impl Throttle {
         let over = |failures: u32, limit: u32| limit > 0 && failures >= standing.share(limit);
         if over(address, throttle.max_failures_per_address) {
             let text = format!("{address} failed logins from {from}, and no leader to count: this node's share");
-            return Some(KeptOut::AtOnce(text));
+            return Some(Lockout::AtOnce(text));
         }
         let mut wider = wider.into_iter();
         if let Some((wider, failures)) = wider.find(|(wider, failures)| over(*failures, wider.failures_max(settings)))
@@ -196,11 +196,11 @@ impl Throttle {
         {
             let network = wider.network;
             let text = format!("{failures} failed logins from {network}, and no leader to count: this node's share");
-            return Some(KeptOut::AtOnce(text));
+            return Some(Lockout::AtOnce(text));
         }
         if over(account, throttle.max_failures_per_account) && !self.is_known(claimed, from) {
             let text = format!("{account} failed logins to the account, and no leader to count: this node's share");
-            return Some(KeptOut::AfterTheProof(text));
+            return Some(Lockout::AfterTheProof(text));
         }
         None
     }

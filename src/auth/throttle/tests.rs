@@ -170,7 +170,7 @@ async fn an_attack_over_three_nodes_gets_no_more_tries_than_on_one() {
     assert_eq!(nodes[2].keeps_out("bob", THERE, Proof::Password), None);
     assert!(matches!(
         nodes[1].keeps_out("bob", HERE, Proof::Key),
-        Some(KeptOut::AtOnce(_))
+        Some(Lockout::AtOnce(_))
     ));
 }
 

@@ -24,7 +24,7 @@ use crate::admin::serve;
 use crate::admin::testing::Node;
 use crate::events::Journal;
 use crate::ids::Name;
-use crate::listener::{Listener, Surroundings};
+use crate::listener::{Listener, ListenerContext};
 use crate::units::ByteSize;
 
 #[test]
@@ -221,7 +221,7 @@ impl Served {
         let tls = Arc::new(tls);
         let service = serve::AdminService::new(node.api.router(), Arc::new(move || Ok(tls.clone())), Vec::new());
         let (any, name) = (([127, 0, 0, 1], 0).into(), Name::parse("admin").unwrap());
-        let listener = Listener::open(any, name, service, Surroundings::alone(Journal::default())).unwrap();
+        let listener = Listener::open(any, name, service, ListenerContext::alone(Journal::default())).unwrap();
         let url = format!("https://localhost:{}", listener.local_addr().port());
         Self {
             node,

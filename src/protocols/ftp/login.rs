@@ -6,8 +6,7 @@ use std::sync::Arc;
 use zeroize::Zeroizing;
 
 use super::FtpService;
-use crate::auth::Joined;
-use crate::auth::Refused;
+use crate::auth::{AuthError, Joined};
 use crate::session::Principal;
 use crate::x509::ClientCertificate;
 
@@ -17,7 +16,7 @@ pub(super) fn by_certificate(
     user: &str,
     certificate: &Arc<ClientCertificate>,
     peer: SocketAddr,
-) -> Result<Joined, Refused> {
+) -> Result<Joined, AuthError> {
     let authenticator = &service.node.authenticator;
     let proven = authenticator.client_certificate(user, certificate, &service.name, peer.ip());
     proven.and_then(|principal| authenticator.join(None, principal, &service.name, peer.ip()))
@@ -30,13 +29,13 @@ pub(super) async fn prove(
     password: Zeroizing<String>,
     peer: SocketAddr,
     before: Option<Principal>,
-) -> Result<Principal, Refused> {
+) -> Result<Principal, AuthError> {
     let authenticator = service.node.authenticator.clone();
     let proven = authenticator.password(&user, password, &service.name, peer.ip()).await;
     let joined = proven.and_then(|principal| authenticator.join(before.as_ref(), principal, &service.name, peer.ip()));
     match joined {
         Ok(Joined::Enough(principal)) => Ok(principal),
-        Ok(Joined::Partly(..)) => Err(Refused::Incomplete),
+        Ok(Joined::Partly(..)) => Err(AuthError::Incomplete),
         Err(refused) => Err(refused),
     }
 }

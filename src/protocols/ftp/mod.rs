@@ -16,12 +16,11 @@ pub mod wire;
 
 use std::sync::Arc;
 
-use super::Node;
+use super::ServiceContext;
 use crate::catalog::ServiceKind;
 use crate::ids::Name;
-use crate::listener::ServeError;
 use crate::listener::tls::TlsConfigError;
-use crate::listener::{Accepted, Flood, Serve, Serving, Terms, TlsSource};
+use crate::listener::{Accepted, AdmissionPolicy, LogLimiter, Serve, ServeError, Serving, TlsSource};
 use crate::vfs::Buffers;
 
 pub use data::passive::Passive;
@@ -38,30 +37,30 @@ pub struct Shared {
 /// One service of the kinds `ftp`, `ftps` and `ftps-implicit`.
 pub struct FtpService {
     name: Name,
-    node: Node,
+    node: ServiceContext,
     shared: Shared,
     /// `None`: the service has no certificate.
     tls: Option<TlsSource>,
-    refusals: Flood,
-    refused_logins: Flood,
+    refusals: LogLimiter,
+    refused_logins: LogLimiter,
 }
 
 impl FtpService {
     /// The service `name` of the catalog; its settings are read from the view at each accept.
-    pub fn new(name: Name, node: Node, shared: Shared, tls: Option<TlsSource>) -> Arc<Self> {
+    pub fn new(name: Name, node: ServiceContext, shared: Shared, tls: Option<TlsSource>) -> Arc<Self> {
         Arc::new(Self {
             name,
             node,
             shared,
             tls,
-            refusals: Flood::default(),
-            refused_logins: Flood::default(),
+            refusals: LogLimiter::default(),
+            refused_logins: LogLimiter::default(),
         })
     }
 }
 
 impl Serve for FtpService {
-    fn terms(&self) -> Result<Terms, ServeError> {
+    fn terms(&self) -> Result<AdmissionPolicy, ServeError> {
         let settings = self.node.settings(&self.name).ok_or(ServeError::Removed)?;
         if settings.spec.kind != ServiceKind::Ftp {
             match &self.tls {

@@ -5,7 +5,7 @@
 use std::io;
 
 use bytes::Bytes;
-use http::{HeaderName, HeaderValue, Response, StatusCode, header};
+use http::{HeaderName, HeaderValue, StatusCode, header};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Empty, Full};
 use serde_json::{Value, json};
@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 /// The bytes of an answer.
 pub type Body = UnsyncBoxBody<Bytes, io::Error>;
 /// What a request gets.
-pub type Answer = Response<Body>;
+pub type Response = http::Response<Body>;
 /// Headers of the answer that is given most, a file: room for them is made once.
 const HEADERS: usize = 12;
 
@@ -28,20 +28,20 @@ pub fn whole(bytes: impl Into<Bytes>) -> Body {
 }
 
 /// An answer without a body.
-pub fn empty(status: StatusCode) -> Answer {
+pub fn empty(status: StatusCode) -> Response {
     with(status, nothing())
 }
 
 /// An answer with a body.
-pub fn with(status: StatusCode, body: Body) -> Answer {
-    let mut answer = Response::new(body);
+pub fn with(status: StatusCode, body: Body) -> Response {
+    let mut answer = http::Response::new(body);
     answer.headers_mut().reserve(HEADERS);
     *answer.status_mut() = status;
     answer
 }
 
 /// JSON.
-pub fn json(status: StatusCode, value: &Value) -> Answer {
+pub fn json(status: StatusCode, value: &Value) -> Response {
     let mut answer = with(status, whole(value.to_string()));
     set(&mut answer, header::CONTENT_TYPE, "application/json");
     set(&mut answer, header::CACHE_CONTROL, "no-store");
@@ -49,7 +49,7 @@ pub fn json(status: StatusCode, value: &Value) -> Answer {
 }
 
 /// A refusal: `word` stands in its type and never changes, `detail` says what was tried, why not and what to do.
-pub fn problem(status: StatusCode, word: &str, detail: &str) -> Answer {
+pub fn problem(status: StatusCode, word: &str, detail: &str) -> Response {
     let title = status.canonical_reason().unwrap_or("Refused");
     let value = json!({
         "type": format!("urn:argosy:problem:{word}"),
@@ -63,7 +63,7 @@ pub fn problem(status: StatusCode, word: &str, detail: &str) -> Answer {
 }
 
 /// 405 with the methods that apply.
-pub fn not_allowed(allowed: &'static str) -> Answer {
+pub fn not_allowed(allowed: &'static str) -> Response {
     let detail = format!("the method does not apply here; these do: {allowed}");
     let mut answer = problem(StatusCode::METHOD_NOT_ALLOWED, "method-not-allowed", &detail);
     answer
@@ -73,12 +73,12 @@ pub fn not_allowed(allowed: &'static str) -> Answer {
 }
 
 /// Sets a header that says the same in every answer: its text is not copied.
-pub fn set_fixed(answer: &mut Answer, name: HeaderName, value: &'static str) {
+pub fn set_fixed(answer: &mut Response, name: HeaderName, value: &'static str) {
     answer.headers_mut().insert(name, HeaderValue::from_static(value));
 }
 
 /// Sets a header whose value is text of ours; what cannot stand in a header is left out.
-pub fn set(answer: &mut Answer, name: HeaderName, value: &str) {
+pub fn set(answer: &mut Response, name: HeaderName, value: &str) {
     if let Ok(value) = HeaderValue::from_str(value) {
         answer.headers_mut().insert(name, value);
     }

@@ -17,8 +17,8 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::answer::{self, Answer};
-use super::gauge::{Counted, Gauge, Holding, Verdict, Watch, Working};
+use super::answer::{self, Response};
+use super::gauge::{Activity, Counted, Holding, Verdict, Watch, Working};
 use super::limits::{
     CONNECTION_BUFFER_BYTES, CONNECTION_WINDOW_BYTES, HEAD_BYTES_MAX, STREAM_WINDOW_BYTES, STREAMS_MAX, WATCH_EVERY,
 };
@@ -39,7 +39,7 @@ pub struct Connection {
     pub(super) certificate: Option<Arc<ClientCertificate>>,
     /// Inside TLS.
     secure: bool,
-    gauge: Arc<Gauge>,
+    gauge: Arc<Activity>,
     /// Held until somebody has signed in.
     permit: Mutex<Option<Permit>>,
     failures: AtomicU32,
@@ -124,7 +124,7 @@ pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, ac
                 .tell(journal, &service.name, peer, &refused.to_string());
         }
     };
-    let gauge = Arc::new(Gauge::default());
+    let gauge = Arc::new(Activity::default());
     let grace_at = at + settings.spec.login_grace.0;
     let connection = Arc::new(Connection {
         secure: stream.tls().is_some(),
@@ -208,7 +208,7 @@ fn builder(spec: &Service) -> auto::Builder<TokioExecutor> {
     builder
 }
 
-async fn handle(connection: Arc<Connection>, request: Request<Incoming>) -> Result<Answer, Infallible> {
+async fn handle(connection: Arc<Connection>, request: Request<Incoming>) -> Result<Response, Infallible> {
     let open = connection.gauge.begin();
     let http = connection.spoken();
     let mut answer = match refused_at_once(&request) {
@@ -233,7 +233,7 @@ async fn handle(connection: Arc<Connection>, request: Request<Incoming>) -> Resu
 }
 
 /// Requests that two readers could read in two ways, and heads that are too long.
-fn refused_at_once(request: &Request<Incoming>) -> Option<Answer> {
+fn refused_at_once(request: &Request<Incoming>) -> Option<Response> {
     let headers = request.headers();
     let old = request.version() <= Version::HTTP_11;
     let both = headers.contains_key(header::TRANSFER_ENCODING) && headers.contains_key(header::CONTENT_LENGTH);
@@ -262,7 +262,7 @@ fn refused_at_once(request: &Request<Incoming>) -> Option<Answer> {
 
 /// To the face that answers. A request's future has room for the largest of them, and is copied whole while the request
 /// is handed down: what is asked for less often than files by programs lies in a box of its own.
-async fn route(connection: &Arc<Connection>, http: &HttpSettings, request: Request<Incoming>) -> Answer {
+async fn route(connection: &Arc<Connection>, http: &HttpSettings, request: Request<Incoming>) -> Response {
     if let Some(port) = http.redirect_port.filter(|_| !connection.secure) {
         return redirect(&request, port);
     }
@@ -294,7 +294,7 @@ fn is_below(rest: &str) -> bool {
 }
 
 /// To the same place by HTTPS; the method and the body are sent again (308).
-fn redirect(request: &Request<Incoming>, port: u16) -> Answer {
+fn redirect(request: &Request<Incoming>, port: u16) -> Response {
     let host = request
         .headers()
         .get(header::HOST)

@@ -21,7 +21,7 @@ use super::limits::{LINGER_BYTES_MAX, LINGER_MAX, STRANGER_BYTES_MAX};
 
 /// Counts of one connection.
 #[derive(Debug, Default)]
-pub struct Gauge {
+pub struct Activity {
     bytes: AtomicU64,
     /// Requests whose answer is not sent to its end.
     open: AtomicU64,
@@ -39,17 +39,17 @@ pub struct Gauge {
 
 /// A request that is counted until it is dropped.
 #[derive(Debug)]
-pub struct Open(Arc<Gauge>);
+pub struct Open(Arc<Activity>);
 
 /// While it lives, the next move is ours.
 #[derive(Debug)]
-pub struct Working(Arc<Gauge>);
+pub struct Working(Arc<Activity>);
 
 /// While it lives, a stranger's bytes stay in memory, and of them come no more than [`STRANGER_BYTES_MAX`].
 #[derive(Debug)]
-pub struct Holding(Arc<Gauge>);
+pub struct Holding(Arc<Activity>);
 
-impl Gauge {
+impl Activity {
     /// A request begins.
     pub fn begin(self: &Arc<Self>) -> Open {
         self.open.fetch_add(1, Ordering::Relaxed);
@@ -183,7 +183,7 @@ impl Watch {
     }
 
     /// Looks again. `idle`: how long nothing may be asked; `None`: for ever. `stall`: how long the peer may let wait.
-    pub fn look(&mut self, gauge: &Gauge, now: Instant, idle: Option<Duration>, stall: Duration) -> Verdict {
+    pub fn look(&mut self, gauge: &Activity, now: Instant, idle: Option<Duration>, stall: Duration) -> Verdict {
         let bytes = gauge.bytes.load(Ordering::Relaxed);
         let seen = (bytes, gauge.begun.load(Ordering::Relaxed));
         if seen != self.seen || gauge.working.load(Ordering::Relaxed) > 0 {
@@ -204,7 +204,7 @@ impl Watch {
 /// tell it of a broken connection before it has read the last answer.
 pub struct Counted<S> {
     stream: S,
-    gauge: Arc<Gauge>,
+    gauge: Arc<Activity>,
     end: End,
 }
 
@@ -218,7 +218,7 @@ enum End {
 }
 
 impl<S> Counted<S> {
-    pub(super) fn new(stream: S, gauge: Arc<Gauge>) -> Self {
+    pub(super) fn new(stream: S, gauge: Arc<Activity>) -> Self {
         Self {
             stream,
             gauge,
@@ -312,7 +312,7 @@ mod tests {
 
     #[test]
     fn a_connection_ends_when_its_peer_lets_it_wait_and_not_while_we_do() {
-        let gauge = Arc::new(Gauge::default());
+        let gauge = Arc::new(Activity::default());
         let start = Instant::now();
         let mut watch = Watch::new(start);
         let mut look = |second: u64| watch.look(&gauge, start + Duration::from_secs(second), Some(IDLE), STALL);
@@ -336,7 +336,7 @@ mod tests {
     async fn of_a_stranger_no_more_is_read_than_may_be_held_until_its_proof_is_judged() {
         let (mut peer, here) = tokio::io::duplex(16 * 1024);
         tokio::spawn(async move { while peer.write_all(&[0; 16 * 1024]).await.is_ok() {} });
-        let gauge = Arc::new(Gauge::default());
+        let gauge = Arc::new(Activity::default());
         let mut stream = Counted::new(here, gauge.clone());
         let most = usize::try_from(STRANGER_BYTES_MAX).unwrap();
         let (first, second) = (gauge.hold(), gauge.hold());

@@ -14,19 +14,19 @@ use tokio::time::Instant;
 
 use super::limits::{ARCHIVES_MAX, KEPT_IDLE, SORTED_MAX};
 use crate::clock::UnixMillis;
-use crate::protocols::Node;
+use crate::protocols::ServiceContext;
 use crate::session::{Registered, Session};
 
 /// A session that is recorded as ended when its last request is done and nobody keeps it.
-pub struct Live {
+pub struct SessionGuard {
     registered: Registered,
-    node: Node,
+    node: ServiceContext,
     archives: Arc<Semaphore>,
     sorted: Semaphore,
 }
 
-impl Live {
-    pub(super) fn new(registered: Registered, node: Node) -> Self {
+impl SessionGuard {
+    pub(super) fn new(registered: Registered, node: ServiceContext) -> Self {
         Self {
             registered,
             node,
@@ -51,7 +51,7 @@ impl Live {
     }
 }
 
-impl Drop for Live {
+impl Drop for SessionGuard {
     fn drop(&mut self) {
         let reason = match self.session().check() {
             Err(reason) => reason.to_string(),
@@ -65,12 +65,12 @@ impl Drop for Live {
 pub type Mark = [u8; 32];
 
 struct Entry {
-    live: Arc<Live>,
+    live: Arc<SessionGuard>,
     used_at: Instant,
 }
 
 /// The sessions of one service that requests go on with. As many as the service may have: each is registered.
-pub struct Kept {
+pub struct SessionCache {
     key: hmac::Key,
     all: Mutex<HashMap<Mark, Entry>>,
     /// Proofs that are being judged.
@@ -79,7 +79,7 @@ pub struct Kept {
 
 /// Whoever holds it is the one who has this proof judged; others who show the same wait for it.
 pub struct Turn<'a> {
-    kept: &'a Kept,
+    kept: &'a SessionCache,
     mark: Mark,
     /// `None` only at the very end.
     held: Option<tokio::sync::OwnedMutexGuard<()>>,
@@ -96,7 +96,7 @@ impl Drop for Turn<'_> {
     }
 }
 
-impl Kept {
+impl SessionCache {
     /// With none; `None`: the random generator failed.
     pub fn new() -> Option<Self> {
         let mut key = [0; 32];
@@ -126,7 +126,7 @@ impl Kept {
     }
 
     /// The session to go on with; `None`: there is none, or it was closed.
-    pub fn find(&self, mark: &Mark) -> Option<Arc<Live>> {
+    pub fn find(&self, mark: &Mark) -> Option<Arc<SessionGuard>> {
         let mut all = self.lock();
         let entry = all.get_mut(mark)?;
         if entry.live.session().check().is_err() {
@@ -154,7 +154,7 @@ impl Kept {
     }
 
     /// Keeps a session; where another request of the same proof was faster, that one's is given instead.
-    pub fn keep(&self, mark: Mark, live: Live) -> Arc<Live> {
+    pub fn keep(&self, mark: Mark, live: SessionGuard) -> Arc<SessionGuard> {
         let live = Arc::new(live);
         let entry = Entry {
             live: live.clone(),

@@ -27,22 +27,20 @@ use tokio::time::Instant;
 use crate::auth::password::RandomError;
 use crate::catalog::{Object, Service, ServiceKind};
 use crate::ids::Name;
-use crate::listener::ServeError;
-use crate::listener::{Accepted, Flood, Security, Serve, Serving, Terms, TlsSource};
-use crate::protocols::Node;
-
+use crate::listener::{Accepted, AdmissionPolicy, LogLimiter, Security, Serve, ServeError, Serving, TlsSource};
+use crate::protocols::ServiceContext;
 use files::Ahead;
-use kept::Kept;
+use kept::SessionCache;
 
 /// One service of the kinds `http` and `https`.
 pub struct HttpService {
     name: Name,
-    node: Node,
+    node: ServiceContext,
     tls: TlsSource,
-    kept: Kept,
+    kept: SessionCache,
     ahead: Ahead,
-    refusals: Flood,
-    refused_logins: Flood,
+    refusals: LogLimiter,
+    refused_logins: LogLimiter,
 }
 
 impl HttpService {
@@ -51,10 +49,10 @@ impl HttpService {
     ///
     /// # Errors
     /// The random generator failed.
-    pub fn new(name: Name, node: Node, tls: TlsSource, sweeper: &Sweeper) -> Result<Arc<Self>, RandomError> {
-        let kept = Kept::new().ok_or(RandomError)?;
+    pub fn new(name: Name, node: ServiceContext, tls: TlsSource, sweeper: &Sweeper) -> Result<Arc<Self>, RandomError> {
+        let kept = SessionCache::new().ok_or(RandomError)?;
         // Who shows the same proof from the same address goes on with the same session, and may be another program.
-        let node = Node {
+        let node = ServiceContext {
             vfs: node.vfs.for_requests(),
             ..node
         };
@@ -64,8 +62,8 @@ impl HttpService {
             tls,
             kept,
             ahead: Ahead::default(),
-            refusals: Flood::default(),
-            refused_logins: Flood::default(),
+            refusals: LogLimiter::default(),
+            refused_logins: LogLimiter::default(),
         });
         sweeper.services.lock().push(Arc::downgrade(&service));
         Ok(service)
@@ -101,7 +99,7 @@ impl Sweeper {
 }
 
 impl Serve for HttpService {
-    fn terms(&self) -> Result<Terms, ServeError> {
+    fn terms(&self) -> Result<AdmissionPolicy, ServeError> {
         let settings = self.settings().ok_or(ServeError::Removed)?;
         Ok(self.node.terms(&settings.spec))
     }

@@ -9,13 +9,12 @@ use base64::engine::general_purpose::STANDARD;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use zeroize::Zeroizing;
 
-use super::answer::{self, Answer};
+use super::answer::{self, Response};
 use super::connection::Connection;
-use super::kept::{Live, Mark};
-use crate::auth::Refused;
-use crate::auth::{Beside, Joined, NotChanged, Proven, own, rules};
+use super::kept::{Mark, SessionGuard};
+use crate::auth::{AuthError, Beside, Joined, NotChanged, PasswordOutcome, own, rules};
 use crate::ids::Name;
-use crate::protocols::node::{Arrival, Claim, NotBegun};
+use crate::protocols::node::{FailedLogin, LoginRequest, SessionStartError};
 use crate::session::{Credential, Principal};
 
 /// Why nobody was let in who did not wait for the answer.
@@ -50,7 +49,7 @@ pub enum NoSession {
 
 impl NoSession {
     /// As an answer to a program or to a script of ours: a browser is not told to ask for a password by itself.
-    pub fn to(&self, head: &http::request::Parts) -> Answer {
+    pub fn to(&self, head: &http::request::Parts) -> Response {
         let mut answer = self.answer();
         if matches!(self, Self::Over) || head.headers.contains_key("sec-fetch-dest") {
             answer.headers_mut().remove(header::WWW_AUTHENTICATE);
@@ -59,7 +58,7 @@ impl NoSession {
     }
 
     /// As an answer of the file API and of WebDAV.
-    pub fn answer(&self) -> Answer {
+    pub fn answer(&self) -> Response {
         let detail = match self {
             Self::TooMany(text) => {
                 let mut answer = answer::problem(StatusCode::TOO_MANY_REQUESTS, "too-many-sessions", text);
@@ -100,7 +99,7 @@ fn only_proof(headers: &HeaderMap) -> Option<&HeaderValue> {
 }
 
 /// The session of a request.
-pub async fn session(connection: &Connection, headers: &HeaderMap) -> Result<Arc<Live>, NoSession> {
+pub async fn session(connection: &Connection, headers: &HeaderMap) -> Result<Arc<SessionGuard>, NoSession> {
     if !headers.contains_key(header::AUTHORIZATION) {
         return Err(NoSession::Nothing);
     }
@@ -154,7 +153,7 @@ pub async fn session(connection: &Connection, headers: &HeaderMap) -> Result<Arc
 }
 
 /// The session with which who shows the same proof goes on.
-fn going_on(connection: &Connection, mark: &Mark) -> Option<Arc<Live>> {
+fn going_on(connection: &Connection, mark: &Mark) -> Option<Arc<SessionGuard>> {
     let live = connection.service.kept.find(mark)?;
     let by_password = live.session().principal.credential.has_password();
     let over = by_password && must_change(connection, live.session().account());
@@ -177,7 +176,7 @@ pub fn refused(connection: &Connection, claimed: &str, reason: String) {
 fn refused_by(connection: &Connection, claimed: &str, method: &'static str, reason: String) {
     connection.failed();
     let service = &connection.service;
-    let claim = Claim {
+    let claim = FailedLogin {
         user: claimed,
         peer: connection.peer,
         service: &service.name,
@@ -272,7 +271,7 @@ pub fn name_and_password(headers: &HeaderMap) -> Option<(String, Zeroizing<Strin
 }
 
 /// Judges a token; the certificate that the connection has shown must stay trusted beside it.
-fn by_token(connection: &Connection, user: Option<&str>, secret: &str) -> Result<Proved, Refused> {
+fn by_token(connection: &Connection, user: Option<&str>, secret: &str) -> Result<Proved, AuthError> {
     let service = &connection.service;
     let authenticator = &service.node.authenticator;
     let proven = authenticator.token(secret, user, &service.name, connection.peer.ip());
@@ -287,7 +286,7 @@ fn by_token(connection: &Connection, user: Option<&str>, secret: &str) -> Result
 }
 
 /// Judges the certificate that the connection has shown, and the password; an empty one beside a certificate is none.
-pub async fn prove(connection: &Connection, user: &str, password: &Zeroizing<String>) -> Result<Proved, Refused> {
+pub async fn prove(connection: &Connection, user: &str, password: &Zeroizing<String>) -> Result<Proved, AuthError> {
     let service = &connection.service;
     let (authenticator, from) = (&service.node.authenticator, connection.peer.ip());
     let mut before = None;
@@ -313,8 +312,8 @@ pub async fn prove(connection: &Connection, user: &str, password: &Zeroizing<Str
         .await;
     judging.answer();
     let proven = match proven? {
-        Proven::SignedIn(principal) => principal,
-        Proven::MustChange { principal, reason } => {
+        PasswordOutcome::SignedIn(principal) => principal,
+        PasswordOutcome::MustChange { principal, reason } => {
             let beside = beside(connection, before.as_ref());
             let may = authenticator.may_change(&principal, &beside);
             return may.map(|()| Proved::MustChange(reason));
@@ -328,7 +327,7 @@ pub async fn prove(connection: &Connection, user: &str, password: &Zeroizing<Str
             },
             method,
         )),
-        Ok(Joined::Partly(..)) => Err(Refused::Incomplete),
+        Ok(Joined::Partly(..)) => Err(AuthError::Incomplete),
         Err(refused) => Err(refused),
     }
 }
@@ -398,9 +397,9 @@ pub async fn begin(
     principal: Principal,
     method: &'static str,
     shared: u128,
-) -> Result<Live, Failed> {
+) -> Result<SessionGuard, Failed> {
     let service = &connection.service;
-    let arrival = Arrival {
+    let arrival = LoginRequest {
         principal,
         peer: connection.peer,
         service: &service.name,
@@ -410,8 +409,8 @@ pub async fn begin(
         shared: Some(shared),
     };
     match service.node.begin(arrival).await {
-        Ok(registered) => Ok(Live::new(registered, service.node.clone())),
-        Err(NotBegun::Refused(reason)) => Err(Failed::Because(reason.to_string())),
-        Err(NotBegun::TooMany(limit)) => Err(Failed::TooMany(limit.text())),
+        Ok(registered) => Ok(SessionGuard::new(registered, service.node.clone())),
+        Err(SessionStartError::Refused(reason)) => Err(Failed::Because(reason.to_string())),
+        Err(SessionStartError::TooMany(limit)) => Err(Failed::TooMany(limit.text())),
     }
 }

@@ -4,7 +4,7 @@
 
 use http::StatusCode;
 
-use super::answer::{self, Answer};
+use super::answer::{self, Response};
 use crate::path::VirtualPath;
 use crate::protocols::failed;
 use crate::session::Session;
@@ -37,13 +37,13 @@ pub fn of(error: &VfsError) -> (StatusCode, &'static str) {
 }
 
 /// The refusal as an answer; a failure of a storage is logged, and its inner text stays in the log.
-pub fn refusal(error: &VfsError, session: &Session) -> Answer {
+pub fn refusal(error: &VfsError, session: &Session) -> Response {
     let (status, word) = of(error);
     answer::problem(status, word, &detail(error, session))
 }
 
 /// The same where a request names several paths: says which one it was.
-pub fn refusal_of(path: &VirtualPath, error: &VfsError, session: &Session) -> Answer {
+pub fn refusal_of(path: &VirtualPath, error: &VfsError, session: &Session) -> Response {
     let (status, word) = of(error);
     let path = String::from_utf8_lossy(path.as_bytes());
     answer::problem(status, word, &format!("`{path}`: {}", detail(error, session)))

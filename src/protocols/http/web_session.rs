@@ -12,14 +12,13 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::request::Parts;
 use http::{HeaderMap, Method, header};
 
-use super::answer::{self, Answer};
+use super::answer::{self, Response};
 use super::connection::Connection;
-use super::kept::{Live, Mark};
+use super::kept::{Mark, SessionGuard};
 use super::limits::COOKIE_BYTES_MAX;
 use super::sign_in::{self, Failed, NoSession};
 use super::target::encode;
-use crate::auth::Joined;
-use crate::auth::Refused;
+use crate::auth::{AuthError, Joined};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 use crate::listener::tls::SharedSecret;
@@ -165,13 +164,13 @@ impl WebSession {
     }
 
     /// Who it is, judged anew.
-    fn principal(&self, connection: &Connection) -> Result<Principal, Refused> {
+    fn principal(&self, connection: &Connection) -> Result<Principal, AuthError> {
         let (service, from) = (&connection.service, connection.peer.ip());
         let authenticator = &service.node.authenticator;
         let shown = match (&self.certificate, &connection.certificate) {
             (None, shown) => shown.as_ref(),
             (Some((_, fingerprint)), Some(shown)) if shown.fingerprint == *fingerprint => Some(shown),
-            (Some(_), _) => return Err(Refused::SessionCertificateMissing),
+            (Some(_), _) => return Err(AuthError::SessionCertificateMissing),
         };
         let mut proven = None;
         if let (Some((Part::Proof, _)), Some(shown)) = (&self.certificate, shown) {
@@ -188,7 +187,7 @@ impl WebSession {
                 Err(refused) => return Err(refused),
             };
         }
-        let principal = proven.ok_or(Refused::NoCredential)?;
+        let principal = proven.ok_or(AuthError::NoCredential)?;
         Ok(match shown {
             Some(shown) => principal.within(shown),
             None => principal,
@@ -235,7 +234,7 @@ pub async fn begin(
     connection: &Connection,
     principal: &Principal,
     method: &'static str,
-    answer: &mut Answer,
+    answer: &mut Response,
 ) -> Result<(), Failed> {
     let because = |text: &str| Failed::Because(text.to_owned());
     let service = &connection.service;
@@ -262,11 +261,11 @@ fn mark(connection: &Connection, sealed: &str) -> Mark {
 }
 
 /// Takes the cookie away.
-pub fn clear(connection: &Connection, answer: &mut Answer) {
+pub fn clear(connection: &Connection, answer: &mut Response) {
     set(connection, "", 0, answer);
 }
 
-fn set(connection: &Connection, value: &str, seconds: i64, answer: &mut Answer) {
+fn set(connection: &Connection, value: &str, seconds: i64, answer: &mut Response) {
     let secure = if connection.is_secure() { "; Secure" } else { "" };
     let name = cookie_name(connection);
     let cookie = format!("{name}={value}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}");
@@ -310,7 +309,7 @@ pub fn is_foreign(connection: &Connection, head: &Parts) -> bool {
 }
 
 /// The session of a request that may come from a browser or from a program.
-pub async fn session(connection: &Connection, head: &Parts) -> Result<Arc<Live>, NoSession> {
+pub async fn session(connection: &Connection, head: &Parts) -> Result<Arc<SessionGuard>, NoSession> {
     if !is_shown(connection, &head.headers) {
         if is_foreign(connection, head) {
             return Err(NoSession::Forged);
@@ -353,7 +352,10 @@ pub async fn end(connection: &Connection, headers: &HeaderMap) -> Result<(), Not
 
 /// The session of a cookie. A page that was made for another account than the cookie is of asks for nothing by it: its
 /// files would go to somebody else.
-pub async fn by_cookie(connection: &Connection, headers: &HeaderMap) -> Result<(WebSession, Arc<Live>), NoSession> {
+pub async fn by_cookie(
+    connection: &Connection,
+    headers: &HeaderMap,
+) -> Result<(WebSession, Arc<SessionGuard>), NoSession> {
     let (web, sealed) = opened(connection, headers)?;
     let is_other = |of: &http::HeaderValue| of.as_bytes() != encode(web.account.as_str().as_bytes()).as_bytes();
     if headers.get(PAGE_OF).is_some_and(is_other) {
@@ -385,7 +387,7 @@ pub async fn by_cookie(connection: &Connection, headers: &HeaderMap) -> Result<(
 }
 
 /// The session that this node keeps for a cookie, judged anew; `None`: it has none.
-fn going_on(connection: &Connection, mark: &Mark) -> Result<Option<Arc<Live>>, NoSession> {
+fn going_on(connection: &Connection, mark: &Mark) -> Result<Option<Arc<SessionGuard>>, NoSession> {
     let (service, node) = (&connection.service, &connection.service.node);
     let Some(live) = service.kept.find(mark) else {
         return Ok(None);

@@ -17,7 +17,7 @@ use super::handler::PROTOCOL;
 use super::intake::Intake;
 use super::outlet::{ChannelOutlet, Writer};
 use super::program::{self, ProgramChannel};
-use crate::protocols::node::Node;
+use crate::protocols::node::ServiceContext;
 use crate::protocols::scp;
 use crate::protocols::sftp::flow::Flow;
 use crate::protocols::sftp::inbox::Inbox;
@@ -75,7 +75,7 @@ impl Open {
 impl Subsystem {
     /// Starts a program; `is_last` is as in [`ProgramChannel`].
     pub(super) fn program(
-        node: &Node,
+        node: &ServiceContext,
         session: Arc<Session>,
         flow: Arc<Flow>,
         outlet: ChannelOutlet,
@@ -99,7 +99,7 @@ impl Subsystem {
 
     /// Starts SFTP for a client that shows this SSH version.
     pub(super) fn sftp(
-        node: &Node,
+        node: &ServiceContext,
         session: Arc<Session>,
         flow: Arc<Flow>,
         outlet: ChannelOutlet,

@@ -25,18 +25,15 @@ use russh::keys::{Algorithm, Certificate, PrivateKey};
 use russh::server::Config;
 use russh::{Limits, MethodKind, MethodSet, SshId};
 
-use algorithms::Offer;
-
+use super::ServiceContext;
+use super::sftp::flow::{NodeFlow, WINDOW_FULL};
 use crate::auth::algorithms::may_show;
 use crate::auth::{self, HostIdentity, Missing};
 use crate::catalog::{Object, Service};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
-use crate::listener::{Accepted, Flood, Serve, Serving, Terms};
-
-use super::Node;
-use super::sftp::flow::{NodeFlow, WINDOW_FULL};
-use crate::listener::ServeError;
+use crate::listener::{Accepted, AdmissionPolicy, LogLimiter, Serve, ServeError, Serving};
+use algorithms::Offer;
 
 /// Gives the host keys that are shown now, one of each algorithm at most; read at each accept.
 pub type HostKeySource = Arc<dyn Fn() -> Arc<Vec<Arc<HostIdentity>>> + Send + Sync>;
@@ -44,13 +41,13 @@ pub type HostKeySource = Arc<dyn Fn() -> Arc<Vec<Arc<HostIdentity>>> + Send + Sy
 /// One service of the kind `sftp`.
 pub struct SshService {
     name: Name,
-    node: Node,
+    node: ServiceContext,
     /// What all connections hold; one for all services.
     flow: Arc<NodeFlow>,
     host_keys: HostKeySource,
     ready: ArcSwapOption<Ready>,
-    refusals: Flood,
-    refused_logins: Flood,
+    refusals: LogLimiter,
+    refused_logins: LogLimiter,
     /// [`limits::CHANNELS_ENDED_MANY`]
     channels_ended_many: usize,
     /// [`limits::CHANNELS_ENDED_MAX`]
@@ -123,15 +120,15 @@ impl Ready {
 
 impl SshService {
     /// The service `name` of the catalog; its settings are read from the view at each accept.
-    pub fn new(name: Name, node: Node, flow: Arc<NodeFlow>, host_keys: HostKeySource) -> Arc<Self> {
+    pub fn new(name: Name, node: ServiceContext, flow: Arc<NodeFlow>, host_keys: HostKeySource) -> Arc<Self> {
         Arc::new(Self {
             name,
             node,
             flow,
             host_keys,
             ready: ArcSwapOption::empty(),
-            refusals: Flood::default(),
-            refused_logins: Flood::default(),
+            refusals: LogLimiter::default(),
+            refused_logins: LogLimiter::default(),
             channels_ended_many: limits::CHANNELS_ENDED_MANY,
             channels_ended_max: limits::CHANNELS_ENDED_MAX,
         })
@@ -158,7 +155,7 @@ impl SshService {
 }
 
 impl Serve for SshService {
-    fn terms(&self) -> Result<Terms, ServeError> {
+    fn terms(&self) -> Result<AdmissionPolicy, ServeError> {
         let ready = self.ready().ok_or(ServeError::Removed)?;
         if let Some(reason) = &ready.unfit {
             return Err(ServeError::Misconfigured(reason.clone()));

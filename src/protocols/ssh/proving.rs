@@ -13,8 +13,8 @@ use zeroize::Zeroizing;
 use super::connection::Order;
 use super::handler::{Connection, PROTOCOL};
 use super::login::Asked;
-use crate::auth::{Beside, Joined, Missing, NotChanged, Proven, Refused};
-use crate::protocols::node::{Arrival, Claim, NotBegun};
+use crate::auth::{AuthError, Beside, Joined, Missing, NotChanged, PasswordOutcome};
+use crate::protocols::node::{FailedLogin, LoginRequest, SessionStartError};
 use crate::session::Principal;
 
 const KEYBOARD: &str = "keyboard-interactive";
@@ -71,7 +71,7 @@ impl Connection {
     }
 
     fn record_refusal(&self, user: &str, method: &'static str, reason: String) {
-        let claim = Claim {
+        let claim = FailedLogin {
             user,
             peer: self.peer,
             service: &self.service.name,
@@ -84,7 +84,7 @@ impl Connection {
 
     /// The password held, must be changed, and may not be by who has proven nothing else. That is no half of a login:
     /// only the key is, and the password is asked for again after it.
-    fn ask_key(&mut self, user: &str, refused: Refused, method: &'static str) -> Auth {
+    fn ask_key(&mut self, user: &str, refused: AuthError, method: &'static str) -> Auth {
         self.refuse_but(user, method, refused.to_string(), super::methods(Some(Missing::Key)))
     }
 
@@ -98,7 +98,7 @@ impl Connection {
         }
     }
 
-    fn may_change(&self, principal: &Principal) -> Result<(), Refused> {
+    fn may_change(&self, principal: &Principal) -> Result<(), AuthError> {
         self.service.node.authenticator.may_change(principal, &self.beside())
     }
 
@@ -109,7 +109,7 @@ impl Connection {
         }
         let password = Zeroizing::new(password.to_owned());
         match self.prove_password(user, password).await {
-            Some(Ok(Proven::MustChange { principal, reason })) => match self.may_change(&principal) {
+            Some(Ok(PasswordOutcome::MustChange { principal, reason })) => match self.may_change(&principal) {
                 Ok(()) => {
                     let mut methods = self.methods();
                     methods.remove(MethodKind::Password);
@@ -118,7 +118,7 @@ impl Connection {
                 }
                 Err(refused) => self.ask_key(user, refused, "password"),
             },
-            Some(Ok(Proven::SignedIn(principal))) => self.conclude(user, Ok(principal), "password").await,
+            Some(Ok(PasswordOutcome::SignedIn(principal))) => self.conclude(user, Ok(principal), "password").await,
             Some(Err(refused)) => self.conclude(user, Err(refused), "password").await,
             None => self.reject(),
         }
@@ -144,14 +144,14 @@ impl Connection {
         // No answer, or more than was asked for, is a wrong one, and costs the same.
         let [password] = <[_; 1]>::try_from(answers).unwrap_or_default();
         match self.prove_password(user, password.clone()).await {
-            Some(Ok(Proven::MustChange { principal, reason })) => match self.may_change(&principal) {
+            Some(Ok(PasswordOutcome::MustChange { principal, reason })) => match self.may_change(&principal) {
                 Ok(()) => {
                     let told = format!("A new password is needed: {reason}.");
                     self.ask_new_password(user, password, told)
                 }
                 Err(refused) => self.ask_key(user, refused, KEYBOARD),
             },
-            Some(Ok(Proven::SignedIn(principal))) => self.conclude(user, Ok(principal), KEYBOARD).await,
+            Some(Ok(PasswordOutcome::SignedIn(principal))) => self.conclude(user, Ok(principal), KEYBOARD).await,
             Some(Err(refused)) => self.conclude(user, Err(refused), KEYBOARD).await,
             None => self.reject(),
         }
@@ -180,7 +180,7 @@ impl Connection {
             }
             Err(NotChanged::Refused(refused)) => self.conclude(user, Err(refused), KEYBOARD).await,
             Err(NotChanged::Unavailable(reason)) => {
-                self.conclude(user, Err(Refused::PasswordChangeFailed(reason)), KEYBOARD)
+                self.conclude(user, Err(AuthError::PasswordChangeFailed(reason)), KEYBOARD)
                     .await
             }
         }
@@ -229,7 +229,11 @@ impl Connection {
     }
 
     /// Verifies a password; `None`: the connection was cut meanwhile.
-    async fn prove_password(&self, user: &str, password: Zeroizing<String>) -> Option<Result<Proven, Refused>> {
+    async fn prove_password(
+        &self,
+        user: &str,
+        password: Zeroizing<String>,
+    ) -> Option<Result<PasswordOutcome, AuthError>> {
         let (authenticator, service) = (&self.service.node.authenticator, &self.service.name);
         tokio::select! {
             proven = authenticator.prove_password(user, password, service, self.peer.ip()) => Some(proven),
@@ -237,21 +241,21 @@ impl Connection {
         }
     }
 
-    fn verify_key(&self, user: &str, key: &PublicKey, algorithm: &Algorithm) -> Result<Principal, Refused> {
+    fn verify_key(&self, user: &str, key: &PublicKey, algorithm: &Algorithm) -> Result<Principal, AuthError> {
         if !self.ready.offer.may_sign(algorithm) {
-            return Err(Refused::SignatureAlgorithm(algorithm.clone()));
+            return Err(AuthError::SignatureAlgorithm(algorithm.clone()));
         }
         let authenticator = &self.service.node.authenticator;
         authenticator.key(user, key, &self.service.name, self.peer.ip())
     }
 
     /// A proof was judged: begins the session, asks for the rest, or refuses.
-    async fn conclude(&mut self, user: &str, verified: Result<Principal, Refused>, method: &'static str) -> Auth {
+    async fn conclude(&mut self, user: &str, verified: Result<Principal, AuthError>, method: &'static str) -> Auth {
         let authenticator = self.service.node.authenticator.clone();
         let (name, from) = (self.service.name.clone(), self.peer.ip());
         let joined = verified.and_then(|new| authenticator.join(self.login.proven(), new, &name, from));
         let begun = match joined {
-            Err(refused) => Err(NotBegun::Refused(refused)),
+            Err(refused) => Err(SessionStartError::Refused(refused)),
             Ok(Joined::Partly(principal, missing)) => {
                 self.login.prove(principal, missing, method);
                 return Auth::Reject {
@@ -279,8 +283,8 @@ impl Connection {
         }
     }
 
-    async fn begin(&mut self, principal: Principal, method: &'static str) -> Result<(), NotBegun> {
-        let arrival = Arrival {
+    async fn begin(&mut self, principal: Principal, method: &'static str) -> Result<(), SessionStartError> {
+        let arrival = LoginRequest {
             principal,
             peer: self.peer,
             service: &self.service.name,
@@ -290,14 +294,14 @@ impl Connection {
             shared: None,
         };
         let begun = self.service.node.begin(arrival).await;
-        if let Err(NotBegun::TooMany(limit)) = &begun {
+        if let Err(SessionStartError::TooMany(limit)) = &begun {
             self.too_many = Some(limit.to_string());
         }
         let registered = begun?;
         let session = registered.session().clone();
         self.orders
             .try_send(Order::SignedIn(registered))
-            .map_err(|_| Refused::ConnectionClosing)?;
+            .map_err(|_| AuthError::ConnectionClosing)?;
         self.session = Some(session);
         Ok(())
     }

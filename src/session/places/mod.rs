@@ -59,18 +59,18 @@ pub struct Place {
 
 /// What the leader is asked for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Wish {
+pub struct SlotRequest {
     /// The place.
     pub place: Place,
     /// How many the account has.
     pub max: u32,
-    /// As in [`News`].
+    /// As in [`SlotUpdate`].
     pub number: u64,
 }
 
 /// What a node tells the others of one of its places.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct News {
+pub struct SlotUpdate {
     /// Which.
     pub place: Place,
     /// Held, or given back.
@@ -85,7 +85,7 @@ pub trait Leader: Send + Sync + 'static {
     fn node(&self) -> u64;
 
     /// Asks it for a place; whether there was one. An error: nobody leads, or it does not answer.
-    fn give(&self, wish: Wish) -> BoxFuture<'static, Result<bool, LeaderError>>;
+    fn give(&self, wish: SlotRequest) -> BoxFuture<'static, Result<bool, LeaderError>>;
 }
 
 /// What was last heard of a place.
@@ -103,7 +103,7 @@ type AllTold = BTreeMap<(Place, u64), Told>;
 pub struct Places {
     told: Mutex<AllTold>,
     /// What the others are still to be told.
-    untold: Mutex<Vec<News>>,
+    untold: Mutex<Vec<SlotUpdate>>,
     /// The number of this node's last word. After a restart it begins anew: what was said before is forgotten by then, or
     /// [`KEPT`] after.
     said: AtomicU64,
@@ -124,7 +124,7 @@ impl Places {
     }
 
     /// Gives a place to a session of `node` if one is left.
-    pub fn give(&self, node: u64, wish: &Wish, now: Instant) -> bool {
+    pub fn give(&self, node: u64, wish: &SlotRequest, now: Instant) -> bool {
         let mut told = self.told();
         let place = |id| Place {
             account: wish.place.account.clone(),
@@ -148,9 +148,9 @@ impl Places {
     }
 
     /// Takes in what `node` tells.
-    pub fn learn(&self, node: u64, news: &[News], now: Instant) {
+    pub fn learn(&self, node: u64, news: &[SlotUpdate], now: Instant) {
         let mut told = self.told();
-        for News { place, is_held, number } in news {
+        for SlotUpdate { place, is_held, number } in news {
             let word = Told {
                 is_held: *is_held,
                 number: *number,
@@ -173,7 +173,7 @@ impl Places {
         let Some(leader) = self.leader.get() else {
             return;
         };
-        let news = News {
+        let news = SlotUpdate {
             place,
             is_held,
             number: self.next_number(),
@@ -188,7 +188,7 @@ impl Places {
         self.told.lock()
     }
 
-    fn untold(&self) -> MutexGuard<'_, Vec<News>> {
+    fn untold(&self) -> MutexGuard<'_, Vec<SlotUpdate>> {
         self.untold.lock()
     }
 }
@@ -236,7 +236,7 @@ impl Registry {
         };
         // Whatever comes of the question, and though the client left before the answer: its end is told.
         session.counts(true);
-        let wish = Wish {
+        let wish = SlotRequest {
             place: session.place(),
             max,
             number: self.places.next_number(),
@@ -270,7 +270,7 @@ impl Registry {
     }
 
     /// What the other nodes are to be told: what changed since the last call, or `all` that is held here besides.
-    pub fn news(&self, all: bool) -> Vec<News> {
+    pub fn news(&self, all: bool) -> Vec<SlotUpdate> {
         let Some(leader) = self.places.leader.get() else {
             return Vec::new();
         };
@@ -285,7 +285,7 @@ impl Registry {
             let counted = |session: &&Arc<Session>| {
                 session.counts.load(Ordering::Relaxed) && !session.waits.load(Ordering::Relaxed)
             };
-            let held = live.iter().filter(counted).map(|session| News {
+            let held = live.iter().filter(counted).map(|session| SlotUpdate {
                 place: session.place(),
                 is_held: true,
                 number,

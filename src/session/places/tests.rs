@@ -16,7 +16,7 @@ impl Leader for Member {
         self.1 as u64
     }
 
-    fn give(&self, wish: Wish) -> BoxFuture<'static, Result<bool, LeaderError>> {
+    fn give(&self, wish: SlotRequest) -> BoxFuture<'static, Result<bool, LeaderError>> {
         let (cluster, node) = (self.0.clone(), self.node());
         Box::pin(async move {
             // On the way there others may be asked for too.
@@ -201,11 +201,11 @@ fn a_place_is_free_once_its_node_is_silent_or_gives_it_back_and_no_late_message_
     // Node 2 says a word, by its number, of place 1.
     let tell = |places: &Places, number, is_held, at| {
         let place = place(1);
-        places.learn(2, &[News { place, is_held, number }], at);
+        places.learn(2, &[SlotUpdate { place, is_held, number }], at);
     };
     let give = |places: &Places, node, number, id, at| {
         let place = place(id);
-        places.give(node, &Wish { place, max: 1, number }, at)
+        places.give(node, &SlotRequest { place, max: 1, number }, at)
     };
     let later = start + KEPT - Duration::from_millis(1);
 

@@ -4,11 +4,11 @@
 
 use std::sync::atomic::Ordering;
 
-use super::Core;
+use super::OpenFileInner;
 use crate::events::FileVerb;
 use crate::vfs::{Attributes, VfsError};
 
-impl Core {
+impl OpenFileInner {
     /// The end in order, with the attributes of the upload that it published, if it was one; runs on the pool.
     pub(in crate::vfs) fn commit(&self) -> Result<Option<Attributes>, VfsError> {
         let result = self.finish();
@@ -103,7 +103,7 @@ impl Core {
     }
 }
 
-impl Drop for Core {
+impl Drop for OpenFileInner {
     /// The end out of order. The owner sees to it that this happens on the pool.
     fn drop(&mut self) {
         if !self.counts.ended.load(Ordering::SeqCst) {

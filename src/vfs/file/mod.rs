@@ -16,9 +16,9 @@ use rustix::io::{Errno, ReadWriteFlags};
 
 use super::change::{rights_for, set_in_place};
 use super::limits::{READ_BYTES_MAX, READ_INLINE_BYTES_MAX, ROOM_CHECK_BYTES, WRITE_BYTES_MAX};
-use super::local::{FaultPoint, Lies, check_reserve, is_storage_failure, state_of, told};
-use super::resolve::{Asker, Place, too_large};
-use super::right::Right;
+use super::local::{FaultPoint, FsKind, check_reserve, is_storage_failure, map_errno, state_of};
+use super::resolve::{MountedPath, OpContext, too_large};
+use super::right::CachedPermission;
 use super::slots::OpenSlot;
 use super::staged::{Stage, Staged};
 use super::writes::Writes;
@@ -27,22 +27,22 @@ use crate::catalog::{Durability, Operation};
 use crate::path::VirtualPath;
 
 /// What stands behind an [`OpenFile`](super::OpenFile).
-pub(super) struct Core {
-    pub(super) asker: Asker,
-    pub(super) place: Place,
+pub(super) struct OpenFileInner {
+    pub(super) asker: OpContext,
+    pub(super) place: MountedPath,
     /// Behind links.
     pub(super) path: VirtualPath,
     pub(super) fd: Arc<OwnedFd>,
     /// What was found when it was opened in place.
     pub(super) found: Option<Attributes>,
-    pub(super) reads: Option<Right>,
-    pub(super) writes: Option<Right>,
+    pub(super) reads: Option<CachedPermission>,
+    pub(super) writes: Option<CachedPermission>,
     pub(super) append: bool,
     pub(super) staged: Option<Arc<Staged>>,
     /// Bytes of the file that the upload replaces, as it was found.
     pub(super) replaces: u64,
     /// On what sort of file system it lies; `None`: it cannot be told.
-    pub(super) lies: Option<Lies>,
+    pub(super) lies: Option<FsKind>,
     pub(super) counts: Counts,
     pub(super) queued: Writes,
     pub(super) _slot: OpenSlot,
@@ -67,7 +67,7 @@ pub(super) struct Counts {
     failed: Mutex<Option<VfsError>>,
 }
 
-impl Core {
+impl OpenFileInner {
     /// Whether an acknowledged end means that the disk has it.
     pub(super) fn is_strict(&self) -> bool {
         self.place.storage.spec.durability == Durability::Strict
@@ -75,12 +75,12 @@ impl Core {
 
     /// Whether the file lies on a file system that is nothing but memory.
     pub(super) fn in_memory(&self) -> bool {
-        self.lies == Some(Lies::InMemory)
+        self.lies == Some(FsKind::InMemory)
     }
 
     /// Whether the file lies on a file system of this machine's own.
     pub(super) fn answers_from_memory(&self) -> bool {
-        matches!(self.lies, Some(Lies::InMemory | Lies::OnOwnDisk))
+        matches!(self.lies, Some(FsKind::InMemory | FsKind::OnOwnDisk))
     }
 
     /// Whether neither this upload nor what it replaces has more than `bytes`.
@@ -129,7 +129,7 @@ impl Core {
                 Ok(read) => done += read,
                 Err(Errno::INTR) => {}
                 Err(errno) => {
-                    let error = told("reading the file", errno);
+                    let error = map_errno("reading the file", errno);
                     // On NFS a file that another node replaces ends so for who reads it: the storage is sound.
                     if errno != Errno::STALE {
                         let inner = &self.asker.inner;
@@ -203,7 +203,7 @@ impl Core {
 
     /// Refuses an upload that would become larger than the limits let it; then it is not published either.
     pub(super) fn check_size(&self, size: u64) -> Result<(), VfsError> {
-        let Some(max) = self.writes.as_ref().and_then(Right::max_upload_size) else {
+        let Some(max) = self.writes.as_ref().and_then(CachedPermission::max_upload_size) else {
             return Ok(());
         };
         if size <= max {
@@ -221,13 +221,18 @@ impl Core {
 
     /// How many of `more` bytes at `offset` the limit still has room for.
     pub(super) fn within_size(&self, offset: u64, more: u64) -> u64 {
-        let max = self.writes.as_ref().and_then(Right::max_upload_size);
+        let max = self.writes.as_ref().and_then(CachedPermission::max_upload_size);
         max.map_or(more, |max| more.min(max.saturating_sub(offset)))
     }
 
     /// [`Self::check_size`] for the file as it is and `more` bytes at its end; runs on the pool.
     fn check_end(&self, more: u64) -> Result<(), VfsError> {
-        if self.writes.as_ref().and_then(Right::max_upload_size).is_none() {
+        if self
+            .writes
+            .as_ref()
+            .and_then(CachedPermission::max_upload_size)
+            .is_none()
+        {
             return Ok(());
         }
         let size = self.attributes()?.size;
@@ -308,7 +313,7 @@ impl Core {
                 Ok(0) => return Err(VfsError::Io("writing the file: the storage took no byte".to_owned())),
                 Ok(written) => done += written,
                 Err(Errno::INTR) => {}
-                Err(errno) => return Err(told("writing the file", errno)),
+                Err(errno) => return Err(map_errno("writing the file", errno)),
             }
         }
         Ok(())
@@ -360,7 +365,7 @@ impl Core {
     pub(super) fn attributes(&self) -> Result<Attributes, VfsError> {
         state_of(&*self.fd)
             .map(|state| state.attributes)
-            .map_err(|errno| told("looking at the file", errno))
+            .map_err(|errno| map_errno("looking at the file", errno))
     }
 
     /// Changes attributes; runs on the pool, or where it cannot wait. On an upload of the session's own the right to write
@@ -380,8 +385,8 @@ impl Core {
                 let access = self.asker.access()?;
                 self.place.check_mounted(&access, Operation::SetAttributes)?;
                 for right in rights_for(change) {
-                    self.asker.may(right, &self.place.path)?;
-                    self.asker.may(right, &self.path)?;
+                    self.asker.authorize(right, &self.place.path)?;
+                    self.asker.authorize(right, &self.path)?;
                 }
                 self.counts.resized.fetch_or(change.size.is_some(), Ordering::Relaxed);
                 set_in_place(&self.fd, change, self.writes.is_some())

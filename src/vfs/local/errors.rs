@@ -7,7 +7,7 @@ use rustix::io::Errno;
 use crate::vfs::VfsError;
 
 /// Turns an error number into the Vfs's own error; `what` was being done.
-pub(in crate::vfs) fn told(what: &str, errno: Errno) -> VfsError {
+pub(in crate::vfs) fn map_errno(what: &str, errno: Errno) -> VfsError {
     match errno {
         Errno::NOENT => VfsError::NotFound,
         Errno::EXIST => VfsError::Exists,

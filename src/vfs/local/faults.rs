@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use rustix::io::Errno;
 
-use super::told;
+use super::map_errno;
 use crate::vfs::VfsError;
 
 /// A step on the disk that can fail.
@@ -61,7 +61,7 @@ impl Faults {
     pub(in crate::vfs) fn check(&self, point: FaultPoint) -> Result<(), VfsError> {
         match self.errno(point) {
             None => Ok(()),
-            Some(errno) => Err(told("a planted fault", errno)),
+            Some(errno) => Err(map_errno("a planted fault", errno)),
         }
     }
 }

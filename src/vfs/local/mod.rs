@@ -22,7 +22,7 @@ use super::{AttributeChange, Attributes, FileType, Space, VfsError};
 use crate::clock::UnixMillis;
 use crate::path::folded;
 
-pub(super) use errors::{is_storage_failure, told};
+pub(super) use errors::{is_storage_failure, map_errno};
 pub(super) use faults::{FaultPoint, Faults};
 pub(super) use walk::{Real, real_path};
 
@@ -49,13 +49,13 @@ const BENEATH: ResolveFlags = ResolveFlags::BENEATH
 pub(super) struct Root {
     fd: OwnedFd,
     /// On what sort of file system; `None`: nobody has looked.
-    pub(super) lies: Option<Lies>,
+    pub(super) lies: Option<FsKind>,
     /// How what is beneath it is found.
     resolve: ResolveFlags,
 }
 
 /// A file or folder that was looked at, with its handle (`O_PATH`).
-pub(super) struct Seen {
+pub(super) struct StatHandle {
     pub(super) fd: OwnedFd,
     pub(super) state: FileState,
 }
@@ -94,7 +94,7 @@ impl Root {
     pub(super) fn open_cached(path: &str) -> Option<Self> {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let fd = rustix::fs::openat2(CWD, path, flags, Mode::empty(), ResolveFlags::CACHED).ok()?;
-        let lies = lies(&fd).filter(|lies| *lies != Lies::Elsewhere);
+        let lies = lies(&fd).filter(|lies| *lies != FsKind::Elsewhere);
         lies.is_some().then_some(Self {
             fd,
             lies,
@@ -104,12 +104,12 @@ impl Root {
 
     /// Whether all that is done beneath it is done in memory alone.
     pub(super) fn is_in_memory(&self) -> bool {
-        self.lies == Some(Lies::InMemory)
+        self.lies == Some(FsKind::InMemory)
     }
 
     /// Opens `rel` with `flags` and looks at it, from memory alone; fails where that is not enough. Only where all is
     /// in memory does [`Errno::NOENT`] mean that nothing has the name.
-    pub(super) fn look_cached(&self, rel: &[u8], flags: OFlags) -> Result<Seen, Errno> {
+    pub(super) fn look_cached(&self, rel: &[u8], flags: OFlags) -> Result<StatHandle, Errno> {
         let rel: &[u8] = if rel.is_empty() { b"." } else { rel };
         let resolve = if self.is_in_memory() {
             self.resolve
@@ -118,7 +118,7 @@ impl Root {
         };
         let fd = rustix::fs::openat2(&self.fd, rel, flags | OFlags::CLOEXEC, Mode::empty(), resolve)?;
         let state = state_of(&fd)?;
-        Ok(Seen { fd, state })
+        Ok(StatHandle { fd, state })
     }
 
     /// Opens `rel` (no leading `/`; empty: the root itself) beneath the root, through no link.
@@ -135,15 +135,15 @@ impl Root {
     /// A handle of a folder, for calls relative to it.
     pub(super) fn folder(&self, rel: &[u8]) -> Result<OwnedFd, VfsError> {
         self.open_at(rel, OFlags::PATH | OFlags::DIRECTORY, 0)
-            .map_err(|errno| told("opening the folder", errno))
+            .map_err(|errno| map_errno("opening the folder", errno))
     }
 
     /// Looks at `rel` itself: a link at its end is not followed. `None`: nothing has the name.
-    pub(super) fn look(&self, rel: &[u8]) -> Result<Option<Seen>, Errno> {
+    pub(super) fn lstat(&self, rel: &[u8]) -> Result<Option<StatHandle>, Errno> {
         match self.open_at(rel, OFlags::PATH | OFlags::NOFOLLOW, 0) {
             Ok(fd) => {
                 let state = state_of(&fd)?;
-                Ok(Some(Seen { fd, state }))
+                Ok(Some(StatHandle { fd, state }))
             }
             Err(Errno::NOENT) => Ok(None),
             Err(errno) => Err(errno),
@@ -168,7 +168,7 @@ impl Root {
             match rustix::fs::mkdirat(&folder, name, Mode::from_raw_mode(mode)) {
                 // Somebody else may have made it just now, and not kept it yet.
                 Ok(()) | Err(Errno::EXIST) => keep(&folder)?,
-                Err(errno) => return Err(told("making the folder", errno)),
+                Err(errno) => return Err(map_errno("making the folder", errno)),
             }
         }
         Ok(())
@@ -178,7 +178,7 @@ impl Root {
     pub(super) fn space(&self, rel: &[u8]) -> Result<Space, VfsError> {
         let fd = self
             .open_at(rel, OFlags::PATH | OFlags::NOFOLLOW, 0)
-            .map_err(|errno| told("looking at the file system", errno))?;
+            .map_err(|errno| map_errno("looking at the file system", errno))?;
         space_of(&fd)
     }
 }
@@ -210,7 +210,7 @@ pub(super) fn join(folder: &[u8], below: &[u8]) -> Vec<u8> {
 
 /// statvfs of an open file.
 pub(super) fn space_of(fd: impl AsFd) -> Result<Space, VfsError> {
-    let space = rustix::fs::fstatvfs(fd).map_err(|errno| told("asking for the room left", errno))?;
+    let space = rustix::fs::fstatvfs(fd).map_err(|errno| map_errno("asking for the room left", errno))?;
     Ok(Space {
         bsize: space.f_bsize,
         frsize: space.f_frsize,
@@ -240,7 +240,7 @@ pub(super) fn check_reserve(fd: &OwnedFd, reserve: u64) -> Result<(), VfsError> 
 
 /// On what sort of file system a file lies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Lies {
+pub(super) enum FsKind {
     /// One that is nothing but memory.
     InMemory,
     /// One on a disk of this machine's own, where nobody else is asked for what memory knows.
@@ -250,16 +250,16 @@ pub(super) enum Lies {
 }
 
 /// On what sort of file system a file lies; `None`: it cannot be told.
-pub(super) fn lies(fd: impl AsFd) -> Option<Lies> {
+pub(super) fn lies(fd: impl AsFd) -> Option<FsKind> {
     const EXT4_MAGIC: FsWord = 0xef53;
     const XFS_MAGIC: FsWord = 0x5846_5342;
     const BTRFS_MAGIC: FsWord = 0x9123_683e;
     const TMPFS_MAGIC: FsWord = 0x0102_1994;
     let found = rustix::fs::fstatfs(fd).ok()?;
     Some(match found.f_type {
-        TMPFS_MAGIC => Lies::InMemory,
-        EXT4_MAGIC | XFS_MAGIC | BTRFS_MAGIC => Lies::OnOwnDisk,
-        _ => Lies::Elsewhere,
+        TMPFS_MAGIC => FsKind::InMemory,
+        EXT4_MAGIC | XFS_MAGIC | BTRFS_MAGIC => FsKind::OnOwnDisk,
+        _ => FsKind::Elsewhere,
     })
 }
 
@@ -351,15 +351,15 @@ fn timespec(time: UnixMillis) -> Timespec {
 pub(super) fn set_attributes(fd: impl AsFd, change: &AttributeChange) -> Result<(), VfsError> {
     let fd = fd.as_fd();
     if change.owner.is_some() {
-        let seen = state_of(fd).map_err(|errno| told("looking at the file", errno))?;
+        let seen = state_of(fd).map_err(|errno| map_errno("looking at the file", errno))?;
         keep_owner(&seen, change)?;
     }
     if let Some(mode) = change.mode {
         let mode = Mode::from_raw_mode(mode & MODE_MASK);
-        rustix::fs::fchmod(fd, mode).map_err(|errno| told("changing the mode", errno))?;
+        rustix::fs::fchmod(fd, mode).map_err(|errno| map_errno("changing the mode", errno))?;
     }
     if let Some(times) = change.times {
-        rustix::fs::futimens(fd, &timestamps(times)).map_err(|errno| told("changing the times", errno))?;
+        rustix::fs::futimens(fd, &timestamps(times)).map_err(|errno| map_errno("changing the times", errno))?;
     }
     Ok(())
 }
@@ -367,12 +367,12 @@ pub(super) fn set_attributes(fd: impl AsFd, change: &AttributeChange) -> Result<
 /// Applies what of `change` concerns owner and times to a symbolic link itself.
 pub(super) fn set_link_attributes(folder: &OwnedFd, name: &[u8], change: &AttributeChange) -> Result<(), VfsError> {
     if change.owner.is_some() {
-        let seen = state_at(folder, name).map_err(|errno| told("looking at the link", errno))?;
+        let seen = state_at(folder, name).map_err(|errno| map_errno("looking at the link", errno))?;
         keep_owner(&seen, change)?;
     }
     if let Some(times) = change.times {
         rustix::fs::utimensat(folder, name, &timestamps(times), AtFlags::SYMLINK_NOFOLLOW)
-            .map_err(|errno| told("changing the times of the link", errno))?;
+            .map_err(|errno| map_errno("changing the times of the link", errno))?;
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 
 use rustix::io::Errno;
 
-use super::{Root, Seen, is_staging, join, link_text, told};
+use super::{Root, StatHandle, is_staging, join, link_text, map_errno};
 use crate::vfs::limits::LINKS_MAX;
 use crate::vfs::{FileType, VfsError};
 
@@ -15,7 +15,7 @@ pub(in crate::vfs) struct Real {
     /// Below the mount's folder, no leading `/`.
     pub(in crate::vfs) below: Vec<u8>,
     /// What is there; `None`: nothing has the name (or a folder that leads to it is missing).
-    pub(in crate::vfs) seen: Option<Seen>,
+    pub(in crate::vfs) seen: Option<StatHandle>,
 }
 
 /// Says of a path below a mount's folder whether who asks may not even look at it.
@@ -30,14 +30,14 @@ pub(in crate::vfs) fn real_path(
     follow: bool,
     is_hidden: IsHidden<'_>,
 ) -> Result<Real, VfsError> {
-    match root.look(&join(folder, below)) {
+    match root.lstat(&join(folder, below)) {
         Ok(Some(seen)) if follow && seen.state.attributes.file_type == FileType::Link => {}
         Ok(seen) => {
             let below = below.to_vec();
             return Ok(Real { below, seen });
         }
         Err(Errno::LOOP) => {}
-        Err(errno) => return Err(told("looking at the path", errno)),
+        Err(errno) => return Err(map_errno("looking at the path", errno)),
     }
     walk(root, (folder, below), follow, is_hidden)
 }
@@ -66,7 +66,7 @@ fn walk(root: &Root, (folder, below): (&[u8], &[u8]), follow: bool, is_hidden: I
             hidden if is_staging(hidden) => return Err(VfsError::NotFound),
             _ => real.push(part),
         }
-        let seen = match root.look(&join(folder, &real.join(&b'/'))) {
+        let seen = match root.lstat(&join(folder, &real.join(&b'/'))) {
             Ok(Some(seen)) => seen,
             Ok(None) if rest.is_empty() => break,
             lost => {
@@ -75,14 +75,14 @@ fn walk(root: &Root, (folder, below): (&[u8], &[u8]), follow: bool, is_hidden: I
                 if is_hidden(&below) {
                     return Ok(Real { below, seen: None });
                 }
-                return Err(lost.map_or_else(|errno| told("looking at the path", errno), |_| VfsError::NotFound));
+                return Err(lost.map_or_else(|errno| map_errno("looking at the path", errno), |_| VfsError::NotFound));
             }
         };
         if seen.state.attributes.file_type != FileType::Link || (rest.is_empty() && !follow) {
             continue;
         }
         links += 1;
-        let text = link_text(&seen.fd).map_err(|errno| told("reading the link", errno))?;
+        let text = link_text(&seen.fd).map_err(|errno| map_errno("reading the link", errno))?;
         if links > LINKS_MAX || text.first() == Some(&b'/') {
             return Err(VfsError::OutOfMount);
         }
@@ -94,8 +94,8 @@ fn walk(root: &Root, (folder, below): (&[u8], &[u8]), follow: bool, is_hidden: I
     }
     let below = real.join(&b'/');
     let seen = root
-        .look(&join(folder, &below))
-        .map_err(|errno| told("looking at the path", errno))?;
+        .lstat(&join(folder, &below))
+        .map_err(|errno| map_errno("looking at the path", errno))?;
     Ok(Real { below, seen })
 }
 

@@ -8,7 +8,7 @@ use std::os::fd::OwnedFd;
 use rustix::fs::AtFlags;
 use rustix::io::Errno;
 
-use super::{RESERVED_ATTRIBUTE, Root, StagedName, Target, random, record, split, state_at, told};
+use super::{RESERVED_ATTRIBUTE, Root, StagedName, Target, map_errno, random, record, split, state_at};
 use crate::vfs::local::{FaultPoint, FileState, rename_no_replace, state_now};
 use crate::vfs::{Inner, VfsError};
 
@@ -71,7 +71,7 @@ fn remove(staging: &OwnedFd, aside: &[u8]) -> Result<(), VfsError> {
 }
 
 fn failed(errno: Errno) -> VfsError {
-    told("removing what had the name", errno)
+    map_errno("removing what had the name", errno)
 }
 
 /// The name of what `note` speaks of.

@@ -9,11 +9,12 @@ use std::time::Duration;
 use rustix::fs::{AtFlags, OFlags};
 
 use super::partial::{names_in, open_again, whole_bytes};
-use super::{RESERVED_ATTRIBUTE, Root, STAGING, StagedName, Target, aside, copy, record, rename_in, state_at, told};
+use super::{
+    RESERVED_ATTRIBUTE, Root, STAGING, StagedName, Target, aside, copy, map_errno, record, rename_in, state_at,
+};
 use crate::catalog::{Object, Storage};
 use crate::vfs::limits::{CLEAN_MAX, CLEAN_WAIT};
-use crate::vfs::local;
-use crate::vfs::{Inner, Vfs, VfsError};
+use crate::vfs::{Inner, Vfs, VfsError, local};
 
 /// What a cleaning has done.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -166,11 +167,11 @@ fn for_each_account(root: &Root, mut each: impl FnMut(&OwnedFd) -> Result<(), Vf
     let all = match root.open_at(STAGING, OFlags::PATH | OFlags::DIRECTORY, 0) {
         Ok(all) => all,
         Err(rustix::io::Errno::NOENT) => return Ok(()),
-        Err(errno) => return Err(told("opening the staging folder", errno)),
+        Err(errno) => return Err(map_errno("opening the staging folder", errno)),
     };
-    let folders = local::entries(&all).map_err(|errno| told("reading the staging folder", errno))?;
+    let folders = local::entries(&all).map_err(|errno| map_errno("reading the staging folder", errno))?;
     for entry in folders.take(CLEAN_MAX) {
-        let entry = entry.map_err(|errno| told("reading the staging folder", errno))?;
+        let entry = entry.map_err(|errno| map_errno("reading the staging folder", errno))?;
         let name = entry.file_name();
         if matches!(name.to_bytes(), b"." | b"..") {
             continue;

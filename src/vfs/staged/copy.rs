@@ -12,12 +12,12 @@ use rustix::io::Errno;
 
 use super::partial::{self, names_in, open_again, whole_of};
 use super::record::{self, Looked};
-use super::{MODE_MASK, StagedName, Target, hash, random, rename_in, staging_folder, state_of, target_of, told};
+use super::{MODE_MASK, StagedName, Target, hash, map_errno, random, rename_in, staging_folder, state_of, target_of};
 use crate::vfs::limits::{
     COPY_AT_ONCE_BYTES_MAX, COPY_BUFFER_BYTES, COPY_LOOK_EVERY, COPY_STEP_BYTES, COPY_TURN, QUIET_MILLIS,
 };
 use crate::vfs::local::{self, FaultPoint, FileState, check_reserve};
-use crate::vfs::resolve::{Asker, Place};
+use crate::vfs::resolve::{MountedPath, OpContext};
 use crate::vfs::{AttributeChange, VfsError};
 
 /// A long copy between two turns.
@@ -43,8 +43,8 @@ enum Turn {
 /// Goes on with `found` in a new file under the name `taken`; the new file and its bytes. [`VfsError::TakenOver`]:
 /// someone else was faster. [`VfsError::Busy`]: that takes long, and [`bring`] is to be asked first.
 pub(super) fn take_copy(
-    asker: &Asker,
-    place: &Place,
+    asker: &OpContext,
+    place: &MountedPath,
     folder: &OwnedFd,
     (found, taken): (&StagedName, &StagedName),
 ) -> Result<(OwnedFd, u64), VfsError> {
@@ -66,7 +66,11 @@ pub(super) fn take_copy(
 
 /// Copies what another node may still write to of the upload to `place`, or of the one in steps with this id, until it
 /// lies there as one that was kept, which anyone may go on in. Each turn waits for one of the threads for long work.
-pub(in crate::vfs) async fn bring(asker: &Asker, place: &Place, upload: Option<u128>) -> Result<(), VfsError> {
+pub(in crate::vfs) async fn bring(
+    asker: &OpContext,
+    place: &MountedPath,
+    upload: Option<u128>,
+) -> Result<(), VfsError> {
     let _slot = asker.inner.slots.take(&asker.session)?;
     let pool = asker.inner.pool(&place.storage);
     let quiet = Duration::from_millis(QUIET_MILLIS.unsigned_abs());
@@ -110,8 +114,8 @@ pub(super) fn clean(folder: &OwnedFd) -> Result<u64, VfsError> {
 
 /// One turn at a long copy, which `begun` says if it is not the first; `waits`: for somebody else who is at it.
 fn take_turn(
-    asker: &Asker,
-    place: &Place,
+    asker: &OpContext,
+    place: &MountedPath,
     upload: Option<u128>,
     begun: Option<Copying>,
     waits: bool,
@@ -138,8 +142,8 @@ fn take_turn(
 
 /// The copy to go on with: the longest that nobody is at, or a new one.
 fn find(
-    asker: &Asker,
-    place: &Place,
+    asker: &OpContext,
+    place: &MountedPath,
     (folder, upload): (&OwnedFd, Option<u128>),
     waits: bool,
 ) -> Result<Turn, VfsError> {
@@ -192,7 +196,7 @@ fn find(
 
 /// Copies for as long as a turn lasts. Only who has taken the name of a kept one away writes to the copy, and what has
 /// that name is on stable storage.
-fn go_on(asker: &Asker, place: &Place, folder: &OwnedFd, copying: Copying) -> Result<Turn, VfsError> {
+fn go_on(asker: &OpContext, place: &MountedPath, folder: &OwnedFd, copying: Copying) -> Result<Turn, VfsError> {
     let Copying { from, name, whole } = copying;
     let Some(old) = open_old(folder, &from)? else {
         remove(folder, &name);
@@ -211,11 +215,11 @@ fn go_on(asker: &Asker, place: &Place, folder: &OwnedFd, copying: Copying) -> Re
     }
     let until = Instant::now() + COPY_TURN;
     let copied = open_again(folder, &ours)
-        .map_err(|errno| told("opening the copy of the partial", errno))
+        .map_err(|errno| map_errno("opening the copy of the partial", errno))
         .and_then(|new| {
             let goes_on = || Instant::now() < until && asker.session.check().is_ok();
             let is_whole = copy(asker, place, (&old, &new), whole, goes_on)?;
-            rustix::fs::fsync(&new).map_err(|errno| told("syncing the copy of the partial", errno))?;
+            rustix::fs::fsync(&new).map_err(|errno| map_errno("syncing the copy of the partial", errno))?;
             Ok((new, is_whole))
         });
     let (new, is_whole) = copied.inspect_err(|_| remove(folder, &ours))?;
@@ -249,7 +253,7 @@ fn finish(
             remove(folder, taken);
             match errno {
                 Errno::NOENT => Err(VfsError::TakenOver),
-                errno => Err(told("removing the old partial", errno)),
+                errno => Err(map_errno("removing the old partial", errno)),
             }
         }
     }
@@ -269,8 +273,8 @@ fn take_looks(old: &OwnedFd, new: &OwnedFd) -> Result<(), VfsError> {
 /// Copies the first `whole` bytes, from where the new file ends, for as long as `goes_on` says so between two steps;
 /// whether these are all.
 fn copy(
-    asker: &Asker,
-    place: &Place,
+    asker: &OpContext,
+    place: &MountedPath,
     (old, new): (&OwnedFd, &OwnedFd),
     whole: u64,
     goes_on: impl Fn() -> bool,
@@ -292,7 +296,7 @@ fn copy(
                 Ok(copied) => done += copied as u64,
                 Err(Errno::INTR) => {}
                 Err(Errno::XDEV | Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP | Errno::PERM) => by_kernel = false,
-                Err(errno) => return Err(told("copying the partial", errno)),
+                Err(errno) => return Err(map_errno("copying the partial", errno)),
             }
             continue;
         }
@@ -305,13 +309,13 @@ fn copy(
                 done += read as u64;
             }
             Err(Errno::INTR) => {}
-            Err(errno) => return Err(told("reading the partial", errno)),
+            Err(errno) => return Err(map_errno("reading the partial", errno)),
         }
     }
     Ok(true)
 }
 
-fn kernel_copies(asker: &Asker, (old, new): (&OwnedFd, &OwnedFd), at: u64, step: usize) -> Result<usize, Errno> {
+fn kernel_copies(asker: &OpContext, (old, new): (&OwnedFd, &OwnedFd), at: u64, step: usize) -> Result<usize, Errno> {
     if let Some(errno) = asker.inner.faults.errno(FaultPoint::CopyRange) {
         return Err(errno);
     }
@@ -326,7 +330,7 @@ fn write_all(file: &OwnedFd, at: u64, bytes: &[u8]) -> Result<(), VfsError> {
             Ok(0) => return Err(VfsError::Io("copying the partial: the storage took no byte".to_owned())),
             Ok(written) => done += written,
             Err(Errno::INTR) => {}
-            Err(errno) => return Err(told("writing the partial", errno)),
+            Err(errno) => return Err(map_errno("writing the partial", errno)),
         }
     }
     Ok(())
@@ -343,14 +347,14 @@ fn open_old(folder: &OwnedFd, name: &StagedName) -> Result<Option<OwnedFd>, VfsE
     match rustix::fs::openat(folder, name.to_bytes(), flags, Mode::empty()) {
         Ok(old) => Ok(Some(old)),
         Err(Errno::NOENT) => Ok(None),
-        Err(errno) => Err(told("opening the partial", errno)),
+        Err(errno) => Err(map_errno("opening the partial", errno)),
     }
 }
 
 fn make(folder: &OwnedFd, name: &StagedName) -> Result<OwnedFd, VfsError> {
     let flags = OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     rustix::fs::openat(folder, name.to_bytes(), flags, Mode::from_raw_mode(0o600))
-        .map_err(|errno| told("making a new file for the partial", errno))
+        .map_err(|errno| map_errno("making a new file for the partial", errno))
 }
 
 fn remove(folder: &OwnedFd, name: &StagedName) {
@@ -358,5 +362,5 @@ fn remove(folder: &OwnedFd, name: &StagedName) {
 }
 
 fn look(file: &OwnedFd) -> Result<FileState, VfsError> {
-    state_of(file).map_err(|errno| told("looking at the partial", errno))
+    state_of(file).map_err(|errno| map_errno("looking at the partial", errno))
 }

@@ -8,17 +8,17 @@ use std::sync::Arc;
 use super::{Stage, Staged, State};
 use crate::path::VirtualPath;
 use crate::vfs::local::split;
-use crate::vfs::resolve::{Asker, Spot};
+use crate::vfs::resolve::{OpContext, ResolvedPath};
 
 /// The folder `from` has become `to`.
-pub(in crate::vfs) fn follow(asker: &Asker, from: &Spot, to: &Spot) {
+pub(in crate::vfs) fn follow(asker: &OpContext, from: &ResolvedPath, to: &ResolvedPath) {
     for staged in asker.inner.held.below(&from.place.storage.spec, &from.rel) {
         staged.follow(asker, &from.rel, &to.rel);
     }
 }
 
 impl Staged {
-    fn follow(self: &Arc<Self>, asker: &Asker, from: &[u8], to: &[u8]) {
+    fn follow(self: &Arc<Self>, asker: &OpContext, from: &[u8], to: &[u8]) {
         let mut state = self.write();
         let Some((rel, path)) = moved(&state, from, to).filter(|_| state.stage == Stage::Active) else {
             return;

@@ -17,7 +17,7 @@ pub(in crate::vfs) type Holder = (SessionId, u64);
 
 /// The registry; a holder's newest upload of a name is the one that it sees.
 #[derive(Default)]
-pub(in crate::vfs) struct Held(Mutex<Shelves>);
+pub(in crate::vfs) struct UploadRegistry(Mutex<Shelves>);
 
 #[derive(Default)]
 struct Shelves {
@@ -28,7 +28,7 @@ struct Shelves {
 /// The storage on which an upload goes, where on it, and the upload.
 type Bound = (Arc<Object<Storage>>, Vec<u8>, Weak<Staged>);
 
-impl Held {
+impl UploadRegistry {
     fn lock(&self) -> MutexGuard<'_, Shelves> {
         self.0.lock()
     }

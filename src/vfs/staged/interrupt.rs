@@ -4,15 +4,15 @@
 
 use rustix::fs::AtFlags;
 
-use super::{Stage, Staged, StagedName, State, partial, state_at, state_of, told};
+use super::{Stage, Staged, StagedName, State, map_errno, partial, state_at, state_of};
 use crate::vfs::VfsError;
 use crate::vfs::local::FaultPoint;
-use crate::vfs::resolve::Asker;
+use crate::vfs::resolve::OpContext;
 
 impl Staged {
     /// The session lets go of it unfinished: it is kept for resume, cut to what is whole, or removed. Once it has
     /// the name of a kept one nothing here touches it again, and its bytes are on the storage: anyone may go on in it.
-    pub(in crate::vfs) fn interrupt(&self, asker: &Asker, keep: bool) {
+    pub(in crate::vfs) fn interrupt(&self, asker: &OpContext, keep: bool) {
         #[cfg(feature = "planted")]
         if crate::planted::is(crate::planted::Bug::ForgetStaged) {
             return;
@@ -38,7 +38,7 @@ impl Staged {
         let keep = keep && whole > 0 || self.steps.is_some();
         let remove = || {
             rustix::fs::unlinkat(&self.folder, state.name.to_bytes(), AtFlags::empty())
-                .map_err(|errno| told("removing the upload", errno))
+                .map_err(|errno| map_errno("removing the upload", errno))
         };
         let result = if keep && resumable {
             let longer = state_of(&*self.file).is_ok_and(|seen| seen.attributes.size > whole);
@@ -46,7 +46,7 @@ impl Staged {
                 if longer {
                     partial::cut(&self.file, whole)?;
                 }
-                rustix::fs::fsync(&*self.file).map_err(|errno| told("syncing the upload", errno))
+                rustix::fs::fsync(&*self.file).map_err(|errno| map_errno("syncing the upload", errno))
             });
             let kept = StagedName {
                 kept: true,

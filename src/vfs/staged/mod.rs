@@ -28,9 +28,9 @@ use rustix::io::Errno;
 use self::held::Holder;
 use self::name::hash;
 use super::limits::ATTEMPTS_MAX;
-use super::local::{self, MODE_MASK, Root, STAGING, split, state_at, state_of, told};
+use super::local::{self, MODE_MASK, Root, STAGING, map_errno, split, state_at, state_of};
 use super::pieces::Pieces;
-use super::resolve::{Asker, Place, Spot};
+use super::resolve::{MountedPath, OpContext, ResolvedPath};
 use super::{AttributeChange, Attributes, Condition, Inner, VfsError};
 use crate::ids::Name;
 use crate::path::VirtualPath;
@@ -82,7 +82,7 @@ pub(super) struct State {
     pub(super) stage: Stage,
     pub(super) name: StagedName,
     /// Where it will be published; `place.path` is the path asked for.
-    pub(super) place: Place,
+    pub(super) place: MountedPath,
     /// The same behind links.
     pub(super) path: VirtualPath,
     /// The same relative to the storage's root.
@@ -129,12 +129,12 @@ pub(super) fn staging_folder(root: &Root, account: &Name) -> Result<Option<Owned
     match root.open_at(&folder_of(account), OFlags::PATH | OFlags::DIRECTORY, 0) {
         Ok(fd) => Ok(Some(fd)),
         Err(Errno::NOENT) => Ok(None),
-        Err(errno) => Err(told("opening the staging folder", errno)),
+        Err(errno) => Err(map_errno("opening the staging folder", errno)),
     }
 }
 
 /// The staging folder of the account that asks, made where it is missing.
-pub(super) fn own_staging_folder(asker: &Asker, spot: &Spot) -> Result<OwnedFd, VfsError> {
+pub(super) fn own_staging_folder(asker: &OpContext, spot: &ResolvedPath) -> Result<OwnedFd, VfsError> {
     let account = asker.session.account();
     if let Some(folder) = staging_folder(&spot.root, account)? {
         asker.inner.look_for_case(&spot.root, &spot.place.storage);
@@ -148,7 +148,7 @@ pub(super) fn own_staging_folder(asker: &Asker, spot: &Spot) -> Result<OwnedFd, 
 }
 
 /// The target that a spot is.
-fn target_of(spot: &Spot) -> Target {
+fn target_of(spot: &ResolvedPath) -> Target {
     let seen = spot.folder().ok().and_then(|folder| state_of(folder).ok());
     Target::new(Folder::new(spot.parent(), seen.as_ref()), spot.name())
 }
@@ -178,8 +178,13 @@ pub(super) fn random_bits() -> Result<u32, VfsError> {
 
 impl Staged {
     /// Makes an empty staged file for a spot whose folder exists.
-    pub(super) fn create(asker: &Asker, spot: Spot, mode: u32, exclusive: bool) -> Result<Arc<Self>, VfsError> {
-        let into = state_of(spot.folder()?).map_err(|errno| told("looking at the folder", errno))?;
+    pub(super) fn create(
+        asker: &OpContext,
+        spot: ResolvedPath,
+        mode: u32,
+        exclusive: bool,
+    ) -> Result<Arc<Self>, VfsError> {
+        let into = state_of(spot.folder()?).map_err(|errno| map_errno("looking at the folder", errno))?;
         // In a folder that nobody sees no name need be reserved: what does that would stay if the folder got its own first.
         // And nobody can go on with what a killed node leaves of it.
         let is_seen = asker.unseen_at(&spot.place.path).is_none();
@@ -192,7 +197,7 @@ impl Staged {
             let _ = rustix::fs::unlinkat(&folder, name.to_bytes(), AtFlags::empty());
         };
         let identity = state_of(&file)
-            .map_err(|errno| told("looking at the upload", errno))
+            .map_err(|errno| map_errno("looking at the upload", errno))
             .inspect_err(|_| undo())?
             .identity;
         if identity.0 != into.identity.0 {
@@ -215,8 +220,8 @@ impl Staged {
 
     /// Puts an open staged file in the hands of its session.
     fn begin(
-        asker: &Asker,
-        spot: Spot,
+        asker: &OpContext,
+        spot: ResolvedPath,
         (folder, name, file, identity): (OwnedFd, StagedName, OwnedFd, (u64, u64)),
         pieces: Pieces,
         (reserved, steps): (Option<(u64, u64)>, Option<Steps>),
@@ -278,7 +283,7 @@ impl Staged {
     }
 
     /// Where it goes, unless a step on it is under way.
-    pub(super) fn target_now(&self) -> Option<(Place, VirtualPath)> {
+    pub(super) fn target_now(&self) -> Option<(MountedPath, VirtualPath)> {
         let state = self.state.try_read()?;
         Some((state.place.clone(), state.path.clone()))
     }
@@ -297,7 +302,7 @@ impl Staged {
     pub(super) fn cut(&self, size: u64) -> Result<(), VfsError> {
         let state = self.write();
         self.check_ours(&state)?;
-        rustix::fs::ftruncate(&*self.file, size).map_err(|errno| told("cutting the upload", errno))?;
+        rustix::fs::ftruncate(&*self.file, size).map_err(|errno| map_errno("cutting the upload", errno))?;
         self.changed();
         self.pieces().resized(size);
         Ok(())
@@ -342,7 +347,7 @@ impl Staged {
         match state_at(&self.folder, &state.name.to_bytes()) {
             Ok(seen) if seen.identity == self.identity => Ok(()),
             Ok(_) | Err(Errno::NOENT) => Err(VfsError::TakenOver),
-            Err(errno) => Err(told("looking whether the upload was taken over", errno)),
+            Err(errno) => Err(map_errno("looking whether the upload was taken over", errno)),
         }
     }
 
@@ -359,7 +364,7 @@ impl Staged {
         let mut state = self.write();
         self.check_ours(&state)?;
         if let Some(size) = change.size {
-            rustix::fs::ftruncate(&*self.file, size).map_err(|errno| told("changing the size", errno))?;
+            rustix::fs::ftruncate(&*self.file, size).map_err(|errno| map_errno("changing the size", errno))?;
             self.changed();
             self.pieces().resized(size);
         }
@@ -373,11 +378,11 @@ impl Staged {
     pub(super) fn attributes(&self) -> Result<Attributes, VfsError> {
         state_of(&*self.file)
             .map(|state| state.attributes)
-            .map_err(|errno| told("looking at the upload", errno))
+            .map_err(|errno| map_errno("looking at the upload", errno))
     }
 
     /// Sends it to another target, for the session that holds it.
-    pub(super) fn move_to(self: &Arc<Self>, asker: &Asker, to: Spot) -> Result<(), VfsError> {
+    pub(super) fn move_to(self: &Arc<Self>, asker: &OpContext, to: ResolvedPath) -> Result<(), VfsError> {
         let mut state = self.write();
         if state.stage != Stage::Active {
             return state.stage.check();
@@ -396,7 +401,7 @@ impl Staged {
     }
 
     /// Removes it, for the session that holds it.
-    pub(super) fn discard(&self, asker: &Asker) -> Result<(), VfsError> {
+    pub(super) fn discard(&self, asker: &OpContext) -> Result<(), VfsError> {
         let mut state = self.write();
         if !matches!(state.stage, Stage::Active | Stage::Failed(_)) {
             return state.stage.check();
@@ -407,7 +412,7 @@ impl Staged {
         match rustix::fs::unlinkat(&self.folder, state.name.to_bytes(), AtFlags::empty()) {
             Ok(()) => Ok(()),
             Err(Errno::NOENT) => Err(VfsError::TakenOver),
-            Err(errno) => Err(told("removing the upload", errno)),
+            Err(errno) => Err(map_errno("removing the upload", errno)),
         }
     }
 
@@ -430,7 +435,7 @@ fn rename_in(folder: &OwnedFd, from: &StagedName, to: &StagedName) -> Result<(),
     match rustix::fs::renameat(folder, from.to_bytes(), folder, to.to_bytes()) {
         Ok(()) => Ok(()),
         Err(Errno::NOENT) => Err(VfsError::TakenOver),
-        Err(errno) => Err(told("renaming the staged upload", errno)),
+        Err(errno) => Err(map_errno("renaming the staged upload", errno)),
     }
 }
 
@@ -442,8 +447,8 @@ fn other_file_system() -> VfsError {
 }
 
 fn create_file(
-    asker: &Asker,
-    spot: &Spot,
+    asker: &OpContext,
+    spot: &ResolvedPath,
     target: Target,
     mode: u32,
 ) -> Result<(OwnedFd, StagedName, OwnedFd), VfsError> {
@@ -460,7 +465,7 @@ fn create_file(
             Ok(file) => return Ok((folder, name, file)),
             // Cleaning took the empty folder away at this moment, or the dice fell alike.
             Err(Errno::NOENT | Errno::EXIST) => {}
-            Err(errno) => return Err(told("making the staged file", errno)),
+            Err(errno) => return Err(map_errno("making the staged file", errno)),
         }
     }
     Err(VfsError::Io("the staging folder went away again and again".to_owned()))
@@ -470,7 +475,7 @@ fn create_file(
 const RESERVED_ATTRIBUTE: &str = "user.argosy.reserved";
 
 /// Reserves a name with an empty file; fails if anything has it.
-fn reserve(spot: &Spot, mode: u32, staged: &OwnedFd) -> Result<(u64, u64), VfsError> {
+fn reserve(spot: &ResolvedPath, mode: u32, staged: &OwnedFd) -> Result<(u64, u64), VfsError> {
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let empty = rustix::fs::openat(
         spot.folder()?,
@@ -478,9 +483,9 @@ fn reserve(spot: &Spot, mode: u32, staged: &OwnedFd) -> Result<(u64, u64), VfsEr
         flags,
         Mode::from_raw_mode(mode & MODE_MASK),
     )
-    .map_err(|errno| told("reserving the name", errno))?;
+    .map_err(|errno| map_errno("reserving the name", errno))?;
     let identity = state_of(&empty)
-        .map_err(|errno| told("looking at the reserved name", errno))?
+        .map_err(|errno| map_errno("looking at the reserved name", errno))?
         .identity;
     let mut note = format!("{:x}:{:x}:", identity.0, identity.1).into_bytes();
     note.extend_from_slice(&spot.rel);

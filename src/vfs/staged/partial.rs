@@ -9,15 +9,15 @@ use rustix::fs::{AtFlags, Mode, OFlags, SeekFrom};
 use rustix::io::Errno;
 
 use super::{
-    Folder, Stage, Staged, StagedName, Steps, Target, copy, hash, random, rename_in, staging_folder, state_at,
-    state_of, target_of, told,
+    Folder, Stage, Staged, StagedName, Steps, Target, copy, hash, map_errno, random, rename_in, staging_folder,
+    state_at, state_of, target_of,
 };
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 use crate::vfs::limits::{ATTEMPTS_MAX, QUIET_MILLIS, STAGED_MAX};
 use crate::vfs::local::{self, FileState, state_now};
 use crate::vfs::pieces::Pieces;
-use crate::vfs::resolve::{Asker, Place, Spot};
+use crate::vfs::resolve::{MountedPath, OpContext, ResolvedPath};
 use crate::vfs::{AttributeChange, VfsError};
 
 /// A staged file that was looked at.
@@ -50,10 +50,10 @@ pub(super) fn names_in(folder: &OwnedFd, wanted: impl Fn(&StagedName) -> bool) -
     let entries = match local::entries(folder) {
         Ok(entries) => entries,
         Err(Errno::NOENT) => return Ok(names),
-        Err(errno) => return Err(told("reading the staging folder", errno)),
+        Err(errno) => return Err(map_errno("reading the staging folder", errno)),
     };
     for entry in entries.take(STAGED_MAX) {
-        let entry = entry.map_err(|errno| told("reading the staging folder", errno))?;
+        let entry = entry.map_err(|errno| map_errno("reading the staging folder", errno))?;
         if let Some(name) = StagedName::parse(entry.file_name().to_bytes()).filter(&wanted) {
             names.push(name);
         }
@@ -70,7 +70,7 @@ pub(super) fn found(folder: &OwnedFd, names: Vec<StagedName>) -> Vec<Found> {
 }
 
 /// Those that their account is shown, each with the size that whoever goes on with it finds.
-fn found_to_show(asker: &Asker, storage: &Name, folder: &OwnedFd, names: Vec<StagedName>) -> Vec<Found> {
+fn found_to_show(asker: &OpContext, storage: &Name, folder: &OwnedFd, names: Vec<StagedName>) -> Vec<Found> {
     let now = asker.inner.clock.now();
     let mut found = found(folder, names);
     found.retain(|found| found.is_shown(now));
@@ -101,7 +101,7 @@ pub(super) fn newest(folder: &OwnedFd, target: Target) -> Result<Option<Found>, 
 }
 
 /// The partials of a spot that the account is shown where no finished file is.
-fn all_shown(asker: &Asker, spot: &Spot, folder: &OwnedFd) -> Result<Vec<Found>, VfsError> {
+fn all_shown(asker: &OpContext, spot: &ResolvedPath, folder: &OwnedFd) -> Result<Vec<Found>, VfsError> {
     // Most often there is none, and then nobody need ask for the folder itself.
     let wanted = hash(spot.name());
     let mut names = names_in(folder, |name| name.target.name == wanted)?;
@@ -113,7 +113,7 @@ fn all_shown(asker: &Asker, spot: &Spot, folder: &OwnedFd) -> Result<Vec<Found>,
 }
 
 /// The partial that the account is shown at a spot where no finished file is.
-pub(in crate::vfs) fn shown(asker: &Asker, spot: &Spot) -> Result<Option<Found>, VfsError> {
+pub(in crate::vfs) fn shown(asker: &OpContext, spot: &ResolvedPath) -> Result<Option<Found>, VfsError> {
     let Some(folder) = staging_folder(&spot.root, asker.session.account())? else {
         return Ok(None);
     };
@@ -123,7 +123,7 @@ pub(in crate::vfs) fn shown(asker: &Asker, spot: &Spot) -> Result<Option<Found>,
 
 /// Refuses to write into the finished file `there` while what came of the account's last upload lies behind it: who goes
 /// on with that one is told the size of the old file, and would put the end of the new one into it.
-pub(in crate::vfs) fn refuse_mix(asker: &Asker, spot: &Spot, there: &FileState) -> Result<(), VfsError> {
+pub(in crate::vfs) fn refuse_mix(asker: &OpContext, spot: &ResolvedPath, there: &FileState) -> Result<(), VfsError> {
     let Some(folder) = staging_folder(&spot.root, asker.session.account())? else {
         return Ok(());
     };
@@ -138,8 +138,8 @@ pub(in crate::vfs) fn refuse_mix(asker: &Asker, spot: &Spot, there: &FileState) 
 /// The next partials that the account is shown in the folder `listed` on the storage of `place`: by the names under which
 /// they will be published, behind `after`, at most `max`, and only those whose name is `free`.
 pub(in crate::vfs) fn shown_in(
-    asker: &Asker,
-    (place, listed): (&Place, Folder),
+    asker: &OpContext,
+    (place, listed): (&MountedPath, Folder),
     (after, max): (&[u8], usize),
     free: impl Fn(&[u8]) -> bool,
 ) -> Result<Vec<Found>, VfsError> {
@@ -160,7 +160,7 @@ pub(in crate::vfs) fn shown_in(
 }
 
 /// Removes the partial that the account is shown at a spot; whether there was one.
-pub(in crate::vfs) fn remove(asker: &Asker, spot: &Spot) -> Result<bool, VfsError> {
+pub(in crate::vfs) fn remove(asker: &OpContext, spot: &ResolvedPath) -> Result<bool, VfsError> {
     let Some(folder) = staging_folder(&spot.root, asker.session.account())? else {
         return Ok(false);
     };
@@ -169,7 +169,7 @@ pub(in crate::vfs) fn remove(asker: &Asker, spot: &Spot) -> Result<bool, VfsErro
         match rustix::fs::unlinkat(&folder, found.name.to_bytes(), AtFlags::empty()) {
             Ok(()) => removed = true,
             Err(Errno::NOENT) => {}
-            Err(errno) => return Err(told("removing the partial", errno)),
+            Err(errno) => return Err(map_errno("removing the partial", errno)),
         }
     }
     if removed {
@@ -187,7 +187,7 @@ pub(super) fn drop_kept(folder: &OwnedFd, target: Target) {
 }
 
 /// The same where a finished file was moved to a spot: it would come back in its place once that file is gone.
-pub(in crate::vfs) fn drop_replaced(asker: &Asker, spot: &Spot) {
+pub(in crate::vfs) fn drop_replaced(asker: &OpContext, spot: &ResolvedPath) {
     if let Ok(Some(folder)) = staging_folder(&spot.root, asker.session.account()) {
         drop_kept(&folder, target_of(spot));
     }
@@ -198,7 +198,10 @@ pub(in crate::vfs) fn drop_replaced(asker: &Asker, spot: &Spot) {
 ///
 /// A kept one, and one whose holder on this node waits at its lock, goes on as it is. Any other may have a writer that
 /// has looked for the name and not yet written, so its bytes go on in a new file.
-pub(in crate::vfs) fn take_over(asker: &Asker, spot: Spot) -> Result<Result<Arc<Staged>, Spot>, VfsError> {
+pub(in crate::vfs) fn take_over(
+    asker: &OpContext,
+    spot: ResolvedPath,
+) -> Result<Result<Arc<Staged>, ResolvedPath>, VfsError> {
     let target = target_of(&spot);
     let taken = go_on(asker, spot, target, None)?;
     if let Err(spot) = &taken {
@@ -207,24 +210,28 @@ pub(in crate::vfs) fn take_over(asker: &Asker, spot: Spot) -> Result<Result<Arc<
         match state_now(spot.folder()?, spot.name()) {
             Ok(_) => return Err(VfsError::TakenOver),
             Err(Errno::NOENT) => {}
-            Err(errno) => return Err(told("looking at the target", errno)),
+            Err(errno) => return Err(map_errno("looking at the target", errno)),
         }
     }
     Ok(taken)
 }
 
 /// The same for an upload in steps, whose record is locked: `steps` says its id.
-pub(in crate::vfs) fn take_steps(asker: &Asker, spot: Spot, steps: Steps) -> Result<Option<Arc<Staged>>, VfsError> {
+pub(in crate::vfs) fn take_steps(
+    asker: &OpContext,
+    spot: ResolvedPath,
+    steps: Steps,
+) -> Result<Option<Arc<Staged>>, VfsError> {
     let target = Target::of_upload(steps.id);
     go_on(asker, spot, target, Some(steps)).map(Result::ok)
 }
 
 fn go_on(
-    asker: &Asker,
-    spot: Spot,
+    asker: &OpContext,
+    spot: ResolvedPath,
     target: Target,
     mut steps: Option<Steps>,
-) -> Result<Result<Arc<Staged>, Spot>, VfsError> {
+) -> Result<Result<Arc<Staged>, ResolvedPath>, VfsError> {
     for attempt in 0..ATTEMPTS_MAX {
         let folder = staging_folder(&spot.root, asker.session.account())?;
         let found = match &folder {
@@ -264,8 +271,8 @@ fn go_on(
 /// Gives a staged file its next generation; the file and its bytes. A holder on this node is stopped between two of
 /// its writes.
 fn take(
-    asker: &Asker,
-    spot: &Spot,
+    asker: &OpContext,
+    spot: &ResolvedPath,
     folder: &OwnedFd,
     found: &Found,
     taken: &StagedName,
@@ -295,7 +302,7 @@ fn take(
     let file = match open_again(folder, taken) {
         Ok(file) => file,
         Err(Errno::NOENT) => return Err(VfsError::TakenOver),
-        Err(errno) => return Err(told("opening the partial", errno)),
+        Err(errno) => return Err(map_errno("opening the partial", errno)),
     };
     let whole = whole_bytes(&file, known)?;
     Ok((file, whole))
@@ -323,7 +330,7 @@ pub(super) fn open_again(folder: &OwnedFd, name: &StagedName) -> rustix::io::Res
 /// are, its writer may have died between two pieces: then they end where its first hole begins.
 pub(super) fn whole_bytes(file: &OwnedFd, known: Option<u64>) -> Result<u64, VfsError> {
     let size = state_of(file)
-        .map_err(|errno| told("looking at the partial", errno))?
+        .map_err(|errno| map_errno("looking at the partial", errno))?
         .attributes
         .size;
     let whole = known.map_or_else(|| whole_of(file, size), |known| known.min(size));
@@ -335,8 +342,8 @@ pub(super) fn whole_bytes(file: &OwnedFd, known: Option<u64>) -> Result<u64, Vfs
 
 /// Cuts a partial to its first `whole` bytes. It stays as old as it is: a file that came since is newer.
 pub(super) fn cut(file: &OwnedFd, whole: u64) -> Result<(), VfsError> {
-    let seen = state_of(file).map_err(|errno| told("looking at the partial", errno))?;
-    rustix::fs::ftruncate(file, whole).map_err(|errno| told("cutting the partial", errno))?;
+    let seen = state_of(file).map_err(|errno| map_errno("looking at the partial", errno))?;
+    rustix::fs::ftruncate(file, whole).map_err(|errno| map_errno("cutting the partial", errno))?;
     let times = AttributeChange {
         times: Some((seen.attributes.accessed, seen.attributes.modified)),
         ..AttributeChange::default()

@@ -8,18 +8,20 @@ use std::sync::atomic::Ordering;
 use rustix::fs::{Gid, Mode, Uid};
 use rustix::io::Errno;
 
-use super::{Folder, MODE_MASK, Root, Stage, Staged, State, Target, partial, split, state_at, state_of, told, turn};
+use super::{
+    Folder, MODE_MASK, Root, Stage, Staged, State, Target, map_errno, partial, split, state_at, state_of, turn,
+};
 use crate::catalog::{Durability, Operation};
 use crate::session::CloseReason;
 use crate::vfs::local::{FaultPoint, FileState, is_storage_failure, rename_no_replace, state_now};
-use crate::vfs::resolve::Asker;
+use crate::vfs::resolve::OpContext;
 use crate::vfs::{Attributes, FileType, VfsError, notes};
 
 impl Staged {
     /// Publishes the upload and gives back the attributes of the very file that it published. A failure leaves it
     /// unpublished; whether it is kept is left to [`interrupt`](Self::interrupt). One that another handle has published
     /// is synced in place.
-    pub(in crate::vfs) fn commit(&self, asker: &Asker) -> Result<Attributes, VfsError> {
+    pub(in crate::vfs) fn commit(&self, asker: &OpContext) -> Result<Attributes, VfsError> {
         let mut state = self.write();
         state.stage.check()?;
         let result = match state.stage {
@@ -43,7 +45,7 @@ impl Staged {
         result
     }
 
-    fn publish(&self, asker: &Asker, state: &mut State) -> Result<Attributes, VfsError> {
+    fn publish(&self, asker: &OpContext, state: &mut State) -> Result<Attributes, VfsError> {
         may_publish(asker, state)?;
         let root = Root::open(&state.place.storage.spec.root)?;
         // Since it began its name may have become another file's short one.
@@ -53,7 +55,7 @@ impl Staged {
         let replaced = match state_at(&folder, name) {
             Ok(seen) => Some(seen),
             Err(Errno::NOENT) => None,
-            Err(errno) => return Err(told("looking at the target", errno)),
+            Err(errno) => return Err(map_errno("looking at the target", errno)),
         };
         let own_reservation = is_own_reservation(state, replaced.as_ref());
         if let Some(replaced) = replaced.filter(|_| !own_reservation) {
@@ -95,7 +97,7 @@ impl Staged {
         match renamed {
             Ok(()) => {}
             Err(Errno::NOENT) if state_at(&self.folder, &staged_name).is_err() => return Err(VfsError::TakenOver),
-            Err(errno) => return Err(told("publishing the upload", errno)),
+            Err(errno) => return Err(map_errno("publishing the upload", errno)),
         }
         let published = self.as_published(written);
         drop(turn);
@@ -131,7 +133,7 @@ impl Staged {
             Ok(seen) if is_own_reservation(state, Some(&seen)) => None,
             Ok(seen) => Some(seen.attributes),
             Err(Errno::NOENT) => None,
-            Err(errno) => return Err(told("looking at the target", errno)),
+            Err(errno) => return Err(map_errno("looking at the target", errno)),
         };
         holds(there.as_ref()).then_some(()).ok_or(VfsError::Exists)
     }
@@ -157,7 +159,7 @@ impl Staged {
 
     /// fsync, unless the storage is relaxed or the client has asked for one since the last change. Never tried again
     /// after a failure: the kernel has forgotten by then.
-    fn sync_file(&self, asker: &Asker, state: &State) -> Result<(), VfsError> {
+    fn sync_file(&self, asker: &OpContext, state: &State) -> Result<(), VfsError> {
         if !is_strict(state) || self.synced.load(Ordering::SeqCst) == self.changes() {
             return Ok(());
         }
@@ -170,12 +172,12 @@ impl Staged {
 
 impl State {
     /// Once it is published it is a file like any other: whoever still has it open needs the right to change that.
-    pub(in crate::vfs) fn may_change(&self, asker: &Asker, operation: Operation) -> Result<(), VfsError> {
+    pub(in crate::vfs) fn may_change(&self, asker: &OpContext, operation: Operation) -> Result<(), VfsError> {
         if self.stage != Stage::Published {
             return Ok(());
         }
-        asker.may(operation, &self.place.path)?;
-        asker.may(operation, &self.path)
+        asker.authorize(operation, &self.place.path)?;
+        asker.authorize(operation, &self.path)
     }
 }
 
@@ -200,20 +202,20 @@ fn is_own_reservation(state: &State, there: Option<&FileState>) -> bool {
 }
 
 /// The upload may still be published where it was begun: same storage, same folder, writing allowed.
-fn may_publish(asker: &Asker, state: &State) -> Result<(), VfsError> {
+fn may_publish(asker: &OpContext, state: &State) -> Result<(), VfsError> {
     let access = asker.access()?;
     let place = &state.place;
     if !place.takes_changes(&access) {
         let what = "the folder of this upload was moved or taken away".to_owned();
         return Err(VfsError::Revoked(CloseReason::Revoked(what)));
     }
-    asker.may_carry(&access, &place.path)?;
-    asker.may_carry(&access, &state.path)?;
+    asker.check_file_filters(&access, &place.path)?;
+    asker.check_file_filters(&access, &state.path)?;
     // A replaced file needs Overwrite at its open; at the end either right may publish, and which of them decides
     // whether a name that appeared meanwhile is replaced.
     match asker
-        .may(Operation::Write, &place.path)
-        .and_then(|()| asker.may(Operation::Write, &state.path))
+        .authorize(Operation::Write, &place.path)
+        .and_then(|()| asker.authorize(Operation::Write, &state.path))
     {
         Err(VfsError::Denied(operation)) => {
             if may_replace(asker, state) {
@@ -226,6 +228,7 @@ fn may_publish(asker: &Asker, state: &State) -> Result<(), VfsError> {
     }
 }
 
-fn may_replace(asker: &Asker, state: &State) -> bool {
-    asker.may(Operation::Overwrite, &state.place.path).is_ok() && asker.may(Operation::Overwrite, &state.path).is_ok()
+fn may_replace(asker: &OpContext, state: &State) -> bool {
+    asker.authorize(Operation::Overwrite, &state.place.path).is_ok()
+        && asker.authorize(Operation::Overwrite, &state.path).is_ok()
 }

@@ -12,13 +12,12 @@ use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 use super::partial::names_in;
-use super::{Target, random_bits, state_at, state_of, told};
+use super::{Target, map_errno, random_bits, state_at, state_of};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 use crate::path::VirtualPath;
-use crate::vfs::VfsError;
 use crate::vfs::limits::{ATTEMPTS_MAX, RECORD_BYTES_MAX, STAGED_MAX, STEPS_KEPT_MAX, UNFINISHED_KEPT};
-use crate::vfs::local;
+use crate::vfs::{VfsError, local};
 
 const PREFIX: &str = "upload-";
 /// What is written before it gets its name.
@@ -156,9 +155,9 @@ pub(in crate::vfs) fn ids_in(folder: &OwnedFd) -> Result<Vec<u128>, VfsError> {
 /// What follows `prefix` in the names that begin with it.
 fn behind(folder: &OwnedFd, prefix: &str) -> Result<Vec<String>, VfsError> {
     let mut found = Vec::new();
-    let entries = local::entries(folder).map_err(|errno| told("reading the staging folder", errno))?;
+    let entries = local::entries(folder).map_err(|errno| map_errno("reading the staging folder", errno))?;
     for entry in entries.take(STAGED_MAX) {
-        let entry = entry.map_err(|errno| told("reading the staging folder", errno))?;
+        let entry = entry.map_err(|errno| map_errno("reading the staging folder", errno))?;
         let name = entry.file_name().to_str().ok();
         found.extend(name.and_then(|name| name.strip_prefix(prefix)).map(str::to_owned));
     }
@@ -178,12 +177,12 @@ pub(in crate::vfs) fn lock(folder: &OwnedFd, id: u128) -> Result<Looked, VfsErro
         let file = match rustix::fs::openat(folder, &name, flags, Mode::empty()) {
             Ok(file) => file,
             Err(Errno::NOENT) => return Ok(Looked::Missing),
-            Err(errno) => return Err(told("opening the upload's record", errno)),
+            Err(errno) => return Err(map_errno("opening the upload's record", errno)),
         };
         match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => {}
             Err(Errno::WOULDBLOCK) => return Ok(Looked::Busy),
-            Err(errno) => return Err(told("locking the upload's record", errno)),
+            Err(errno) => return Err(map_errno("locking the upload's record", errno)),
         }
         // Another may have been put in its place before it was locked.
         let same = state_of(&file)
@@ -206,7 +205,7 @@ fn read(file: &OwnedFd) -> Result<Record, VfsError> {
             Ok(0) => break,
             Ok(read) => done += read,
             Err(Errno::INTR) => {}
-            Err(errno) => return Err(told("reading the upload's record", errno)),
+            Err(errno) => return Err(map_errno("reading the upload's record", errno)),
         }
     }
     Record::from_bytes(&bytes[..done])
@@ -215,7 +214,7 @@ fn read(file: &OwnedFd) -> Result<Record, VfsError> {
 /// Puts a record in the place of the one that was there, whole or not at all, and locked from the beginning; it is on
 /// stable storage when this answers.
 pub(in crate::vfs) fn write(folder: &OwnedFd, id: u128, record: &Record) -> Result<OwnedFd, VfsError> {
-    let failed = |errno| told("writing the upload's record", errno);
+    let failed = |errno| map_errno("writing the upload's record", errno);
     let text = record.to_bytes()?;
     if text.len() > RECORD_BYTES_MAX {
         return Err(VfsError::Limit("what was said of the upload is too long".to_owned()));
@@ -251,7 +250,7 @@ pub(in crate::vfs) fn sync(folder: &OwnedFd) -> Result<(), VfsError> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     rustix::fs::openat(folder, ".", flags, Mode::empty())
         .and_then(rustix::fs::fsync)
-        .map_err(|errno| told("syncing the staging folder", errno))
+        .map_err(|errno| map_errno("syncing the staging folder", errno))
 }
 
 /// The record goes.
@@ -265,7 +264,7 @@ pub(in crate::vfs) fn remove(folder: &OwnedFd, id: u128) -> Result<(), VfsError>
     for name in names_in(folder, |name| name.target == target)? {
         match rustix::fs::unlinkat(folder, name.to_bytes(), AtFlags::empty()) {
             Ok(()) | Err(Errno::NOENT) => {}
-            Err(errno) => return Err(told("removing the upload", errno)),
+            Err(errno) => return Err(map_errno("removing the upload", errno)),
         }
     }
     forget(folder, id);
@@ -326,7 +325,7 @@ fn forget_unfinished(folder: &OwnedFd, now: UnixMillis) -> Result<u64, VfsError>
 
 /// What the clock shows by which the files of a staging folder are dated: that of the file server, where there is one.
 pub(in crate::vfs) fn now_on(folder: &OwnedFd) -> Result<UnixMillis, VfsError> {
-    let failed = |errno| told("asking for the storage's time", errno);
+    let failed = |errno| map_errno("asking for the storage's time", errno);
     // What a killed node leaves of it is cleaned as a record is that was not finished.
     let name = format!("{UNFINISHED}now-{:08x}", random_bits()?);
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
@@ -339,7 +338,7 @@ pub(in crate::vfs) fn now_on(folder: &OwnedFd) -> Result<UnixMillis, VfsError> {
 /// When an upload was changed last: its bytes, or what is known of it. Its record is locked, so that nobody goes on with
 /// it meanwhile: bytes that were looked for before may have another name by now.
 pub(in crate::vfs) fn changed(folder: &OwnedFd, id: u128, record: &OwnedFd) -> Result<UnixMillis, VfsError> {
-    let failed = |errno| told("looking at the upload", errno);
+    let failed = |errno| map_errno("looking at the upload", errno);
     let mut changed = state_of(record).map_err(failed)?.attributes.modified;
     let target = Target::of_upload(id);
     for name in names_in(folder, |name| name.target == target)? {

@@ -11,7 +11,7 @@ use rustix::fs::{AtFlags, FlockOperation, Mode, OFlags};
 use rustix::io::Errno;
 
 use super::record::UNFINISHED;
-use super::{Root, STAGING, hash, state_of, told};
+use super::{Root, STAGING, hash, map_errno, state_of};
 use crate::catalog::Storage;
 use crate::path::folded;
 use crate::vfs::VfsError;
@@ -23,7 +23,7 @@ use crate::vfs::pool::Pool;
 const FOLDER: &[u8] = b"/turns";
 
 /// Held from the look at what is replaced until it is.
-pub(in crate::vfs) struct Turn<'a> {
+pub(in crate::vfs) struct ReplaceLock<'a> {
     /// `None`: the file system has no locks, and the turn holds on this node alone.
     _everywhere: Option<Lock>,
     _here: MutexGuard<'a, ()>,
@@ -58,7 +58,7 @@ pub(in crate::vfs) fn take<'a>(
     storage: &Storage,
     rel: &[u8],
     faults: &Faults,
-) -> Result<Turn<'a>, VfsError> {
+) -> Result<ReplaceLock<'a>, VfsError> {
     let spelled = storage.case_insensitive.then(|| folded(rel));
     let rel = spelled.as_deref().unwrap_or(rel);
     for attempt in 0..TURN_ATTEMPTS_MAX {
@@ -72,7 +72,7 @@ pub(in crate::vfs) fn take<'a>(
             Tried::NoLocks => None,
             Tried::Later => continue,
         };
-        return Ok(Turn {
+        return Ok(ReplaceLock {
             _everywhere: everywhere,
             _here: here,
         });
@@ -99,7 +99,7 @@ fn lock(root: &Root, rel: &[u8], faults: &Faults) -> Result<Tried, VfsError> {
     let file = match rustix::fs::openat(&folder, &name, flags, Mode::from_raw_mode(0o600)) {
         Ok(file) => file,
         Err(Errno::NOENT | Errno::STALE) => return Ok(Tried::Later),
-        Err(errno) => return Err(told("opening the lock of a file", errno)),
+        Err(errno) => return Err(map_errno("opening the lock of a file", errno)),
     };
     let locked = match faults.errno(FaultPoint::Lock) {
         Some(errno) => Err(errno),
@@ -115,7 +115,7 @@ fn lock(root: &Root, rel: &[u8], faults: &Faults) -> Result<Tried, VfsError> {
             let _ = rustix::fs::unlinkat(&folder, &name, AtFlags::empty());
             return Ok(Tried::NoLocks);
         }
-        Err(errno) => return Err(told("locking the file that is replaced", errno)),
+        Err(errno) => return Err(map_errno("locking the file that is replaced", errno)),
     }
     let same = state_of(&file)
         .and_then(|ours| state_now(&folder, name.as_bytes()).map(|there| there.identity == ours.identity));

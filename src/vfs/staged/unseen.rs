@@ -20,9 +20,9 @@ use crate::session::{CloseReason, Session};
 use crate::vfs::change::{FOLDER_MODE, free_for_folder};
 use crate::vfs::limits::ATTEMPTS_MAX;
 use crate::vfs::local::{
-    FaultPoint, FileState, Root, join, remove_all, rename_no_replace, split, state_at, state_of, told,
+    FaultPoint, FileState, Root, join, map_errno, remove_all, rename_no_replace, split, state_at, state_of,
 };
-use crate::vfs::resolve::{Asker, Place, Spot};
+use crate::vfs::resolve::{MountedPath, OpContext, ResolvedPath};
 use crate::vfs::{Inner, Vfs, VfsError};
 
 /// The mode bit by which what is made in a folder gets its group.
@@ -33,15 +33,15 @@ const SET_GROUP_ID: u32 = 0o2000;
 pub struct UnseenFolder {
     door: Vfs,
     session: Arc<Session>,
-    unseen: Arc<Unseen>,
+    unseen: Arc<StagedDir>,
     removed: oneshot::Receiver<()>,
 }
 
 /// What all that is done in the folder holds; the last to let go of it removes what has no name by then.
-pub(in crate::vfs) struct Unseen {
+pub(in crate::vfs) struct StagedDir {
     inner: Arc<Inner>,
     /// Where it will be.
-    place: Place,
+    place: MountedPath,
     /// The same behind links.
     path: VirtualPath,
     /// The same relative to the storage's root.
@@ -57,7 +57,7 @@ pub(in crate::vfs) struct Unseen {
     removing: Option<oneshot::Sender<()>>,
 }
 
-type Begun = (Arc<Unseen>, oneshot::Receiver<()>);
+type Begun = (Arc<StagedDir>, oneshot::Receiver<()>);
 
 impl Vfs {
     /// Makes a folder that nobody sees before its [end](UnseenFolder::end). It takes what
@@ -121,12 +121,12 @@ impl UnseenFolder {
 }
 
 /// Makes the folder among the staged files; runs on the pool.
-fn begin(asker: &Asker, place: Place) -> Result<Begun, VfsError> {
+fn begin(asker: &OpContext, place: MountedPath) -> Result<Begun, VfsError> {
     let spot = free_for_folder(asker, place)?;
-    let into = state_of(spot.folder()?).map_err(|errno| told("looking at the folder", errno))?;
+    let into = state_of(spot.folder()?).map_err(|errno| map_errno("looking at the folder", errno))?;
     let (folder, name) = make(asker, &spot)?;
     let (removing, removed) = oneshot::channel();
-    let unseen = Unseen {
+    let unseen = StagedDir {
         inner: asker.inner.clone(),
         hidden: join(&folder_of(asker.session.account()), &name),
         place: spot.place,
@@ -138,7 +138,7 @@ fn begin(asker: &Asker, place: Place) -> Result<Begun, VfsError> {
         removing: Some(removing),
     };
     // From here on whatever fails removes it.
-    let made = state_at(&unseen.folder, &unseen.name).map_err(|errno| told("looking at the new folder", errno))?;
+    let made = state_at(&unseen.folder, &unseen.name).map_err(|errno| map_errno("looking at the new folder", errno))?;
     if made.identity.0 != into.identity.0 {
         return Err(other_file_system());
     }
@@ -150,7 +150,7 @@ fn begin(asker: &Asker, place: Place) -> Result<Begun, VfsError> {
     Ok((Arc::new(unseen), removed))
 }
 
-fn make(asker: &Asker, spot: &Spot) -> Result<(OwnedFd, Vec<u8>), VfsError> {
+fn make(asker: &OpContext, spot: &ResolvedPath) -> Result<(OwnedFd, Vec<u8>), VfsError> {
     for _ in 0..ATTEMPTS_MAX {
         let folder = match own_staging_folder(asker, spot) {
             Ok(folder) => folder,
@@ -163,27 +163,34 @@ fn make(asker: &Asker, spot: &Spot) -> Result<(OwnedFd, Vec<u8>), VfsError> {
             Ok(()) => return Ok((folder, name)),
             // Cleaning took the empty staging folder away at this moment, or the dice fell alike.
             Err(Errno::NOENT | Errno::EXIST) => {}
-            Err(errno) => return Err(told("making the folder", errno)),
+            Err(errno) => return Err(map_errno("making the folder", errno)),
         }
     }
     Err(VfsError::Io("the staging folder went away again and again".to_owned()))
 }
 
-impl Unseen {
+impl StagedDir {
     /// Whether `path` is the folder's, or that of something in it.
     pub(in crate::vfs) fn holds(&self, path: &VirtualPath) -> bool {
         path.is_within(&self.place.path)
     }
 
     /// Looks at a place in it; runs on the pool. There are no links in it.
-    pub(in crate::vfs) fn spot(&self, asker: &Asker, root: Root, place: Place) -> Result<Spot, VfsError> {
+    pub(in crate::vfs) fn spot(
+        &self,
+        asker: &OpContext,
+        root: Root,
+        place: MountedPath,
+    ) -> Result<ResolvedPath, VfsError> {
         self.check_mounted(asker)?;
         let below = place.path.below(&self.place.path).unwrap_or_default();
         let path = self.path.join(below);
         let path = path.map_err(|error| VfsError::InvalidName(error.to_string()))?;
         let rel = join(&self.hidden, below);
-        let seen = root.look(&rel).map_err(|errno| told("looking at the path", errno))?;
-        Ok(Spot::new(root, place, rel, path, seen))
+        let seen = root
+            .lstat(&rel)
+            .map_err(|errno| map_errno("looking at the path", errno))?;
+        Ok(ResolvedPath::new(root, place, rel, path, seen))
     }
 
     /// Writes down what was done in it, once it can be seen.
@@ -198,7 +205,7 @@ impl Unseen {
         self.events.lock()
     }
 
-    fn check_mounted(&self, asker: &Asker) -> Result<(), VfsError> {
+    fn check_mounted(&self, asker: &OpContext) -> Result<(), VfsError> {
         let access = asker.access()?;
         if self.place.takes_changes(&access) {
             return Ok(());
@@ -217,17 +224,17 @@ impl Unseen {
     }
 
     /// Gives it its name, and tells what was done in it; runs on the pool.
-    fn publish(&self, asker: &Asker) -> Result<(), VfsError> {
+    fn publish(&self, asker: &OpContext) -> Result<(), VfsError> {
         // Filling it may have taken long: what was allowed before may be no longer.
         self.check_mounted(asker)?;
-        asker.may(Operation::MakeFolder, &self.place.path)?;
-        asker.may(Operation::MakeFolder, &self.path)?;
+        asker.authorize(Operation::MakeFolder, &self.place.path)?;
+        asker.authorize(Operation::MakeFolder, &self.path)?;
         let (parent, name) = split(&self.rel);
         let into = asker.root(&self.place)?.folder(parent)?;
         let (folder, faults): (&OwnedFd, _) = (&self.folder, &self.inner.faults);
         faults.check(FaultPoint::Rename)?;
         rename_no_replace((folder, &self.name), (&into, name), faults)
-            .map_err(|errno| told("giving the folder its name", errno))?;
+            .map_err(|errno| map_errno("giving the folder its name", errno))?;
         let events = self.events().take();
         for event in events.into_iter().flatten() {
             self.inner.journal.record(event);
@@ -236,7 +243,7 @@ impl Unseen {
     }
 }
 
-impl Drop for Unseen {
+impl Drop for StagedDir {
     fn drop(&mut self) {
         if self.events().is_none() {
             return;

@@ -33,7 +33,7 @@ async fn mode_times_and_size_are_changed_by_path() {
         times: Some((UnixMillis(1_000_000_000_123), UnixMillis(-1500))),
     };
     set(&alice, "/a", change).await.unwrap();
-    let seen = alice.look("/a").await.unwrap();
+    let seen = alice.lstat("/a").await.unwrap();
     assert_eq!((seen.size, seen.mode), (4, 0o640));
     assert_eq!(
         (seen.accessed, seen.modified),
@@ -42,7 +42,7 @@ async fn mode_times_and_size_are_changed_by_path() {
     assert_eq!(set(&alice, "/missing", mode(0o600)).await, Err(VfsError::NotFound));
     alice.make_folder("/dir").await.unwrap();
     set(&alice, "/dir", mode(0o700)).await.unwrap();
-    assert_eq!(alice.look("/dir").await.unwrap().mode, 0o700);
+    assert_eq!(alice.lstat("/dir").await.unwrap().mode, 0o700);
 }
 
 #[tokio::test]
@@ -96,7 +96,7 @@ async fn an_upload_to_memory_gets_its_mode_and_times_at_once() {
     };
     assert_eq!(file.set_attributes(&change).now_or_never(), Some(Ok(())));
     file.commit().await.unwrap();
-    let seen = alice.look("/a").await.unwrap();
+    let seen = alice.lstat("/a").await.unwrap();
     assert_eq!((seen.mode, seen.modified), (0o640, UnixMillis(2_000)));
 }
 
@@ -106,19 +106,19 @@ async fn set_id_bits_are_never_set() {
     house.put("a", b"");
     let alice = User::alice(&house);
     set(&alice, "/a", mode(0o6755)).await.unwrap();
-    assert_eq!(alice.look("/a").await.unwrap().mode, 0o755);
+    assert_eq!(alice.lstat("/a").await.unwrap().mode, 0o755);
     let options = crate::vfs::OpenOptions {
         mode: Some(0o6711),
         ..writing()
     };
     alice.open("/b", &options).await.unwrap().commit().await.unwrap();
-    assert_eq!(alice.look("/b").await.unwrap().mode & 0o6000, 0);
+    assert_eq!(alice.lstat("/b").await.unwrap().mode & 0o6000, 0);
     alice
         .vfs
         .make_folder(&alice.session, &path("/dir"), Some(0o6755))
         .await
         .unwrap();
-    assert_eq!(alice.look("/dir").await.unwrap().mode & 0o6000, 0);
+    assert_eq!(alice.lstat("/dir").await.unwrap().mode & 0o6000, 0);
 }
 
 #[tokio::test]
@@ -126,7 +126,7 @@ async fn the_owner_stays_and_only_the_same_one_is_accepted() {
     let house = House::new();
     house.put("a", b"");
     let alice = User::alice(&house);
-    let seen = alice.look("/a").await.unwrap();
+    let seen = alice.lstat("/a").await.unwrap();
     let owner = |uid, gid| AttributeChange {
         owner: Some((uid, gid)),
         ..AttributeChange::default()
@@ -146,7 +146,7 @@ async fn a_size_that_is_sent_back_as_it_was_told_is_no_cut() {
     house.put("dir/a", b"0123");
     let alice = User::alice(&house);
     for at in ["/dir/a", "/dir"] {
-        let told = alice.look(at).await.unwrap();
+        let told = alice.lstat(at).await.unwrap();
         let back = AttributeChange {
             size: Some(told.size),
             mode: Some(told.mode),
@@ -154,7 +154,7 @@ async fn a_size_that_is_sent_back_as_it_was_told_is_no_cut() {
             times: Some((told.accessed, UnixMillis(7000))),
         };
         assert_eq!(set(&alice, at, back.clone()).await, Ok(()), "{at}");
-        let seen = alice.look(at).await.unwrap();
+        let seen = alice.lstat(at).await.unwrap();
         assert_eq!((seen.size, seen.modified), (told.size, UnixMillis(7000)), "{at}");
         let longer = AttributeChange {
             size: Some(told.size + 1),
@@ -178,7 +178,7 @@ async fn an_upload_of_the_sessions_own_needs_only_the_right_to_write() {
     };
     file.set_attributes(&times).await.unwrap();
     file.commit().await.unwrap();
-    assert_eq!(alice.look("/up").await.unwrap().modified, UnixMillis(7000));
+    assert_eq!(alice.lstat("/up").await.unwrap().modified, UnixMillis(7000));
     let refused = Err(VfsError::Denied(SetAttributes));
     assert_eq!(set(&alice, "/up", mode(0o644)).await, refused.clone());
     assert_eq!(set(&alice, "/old", mode(0o644)).await, refused);

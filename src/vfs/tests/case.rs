@@ -117,8 +117,8 @@ async fn what_memory_knows_of_a_file_is_no_way_round_the_names_that_are_refused(
     house.put("b", b"");
     house.storage(|storage| storage.case_insensitive = true);
     let alice = User::alice(&house);
-    alice.look("/b").await.unwrap();
-    assert!(matches!(alice.look("/b.").await, Err(VfsError::InvalidName(_))));
+    alice.lstat("/b").await.unwrap();
+    assert!(matches!(alice.lstat("/b.").await, Err(VfsError::InvalidName(_))));
     let opened = alice.open("/b.", &writing()).await;
     assert!(matches!(opened.map(drop), Err(VfsError::InvalidName(_))));
 }

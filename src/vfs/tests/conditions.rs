@@ -21,7 +21,7 @@ async fn in_place_of_old(user: &User, content: &[u8]) -> OpenFile {
 
 async fn in_place_of_old_at(path: &str, user: &User, content: &[u8]) -> OpenFile {
     let file = user.begin(path, content).await;
-    let holds = file.only_where(Box::new(|there| there.is_some_and(|there| there.size == 3)));
+    let holds = file.set_precondition(Box::new(|there| there.is_some_and(|there| there.size == 3)));
     holds.unwrap();
     file
 }
@@ -75,7 +75,7 @@ async fn the_end_of_an_upload_tells_of_its_own_file_whoever_has_the_name_by_then
     let house = House::new();
     let other = User::new(&house, &house.node(2), "alice");
     let undisturbed = other.begin("/a", b"old").await.publish().await.unwrap().unwrap();
-    assert_eq!(undisturbed.mark, other.look("/a").await.unwrap().mark);
+    assert_eq!(undisturbed.mark, other.lstat("/a").await.unwrap().mark);
     let (vfs, here, go_on) = node_that_stops(&house, FaultPoint::SyncFolder, 1);
     let first = User::new(&house, &vfs, "alice").begin("/a", b"first").await;
     let ending = tokio::spawn(first.publish());
@@ -85,7 +85,7 @@ async fn the_end_of_an_upload_tells_of_its_own_file_whoever_has_the_name_by_then
     go_on.send(()).unwrap();
     let told = ending.await.unwrap().unwrap().unwrap();
     assert_eq!(told.size, 5);
-    assert_ne!(told.mark, other.look("/a").await.unwrap().mark);
+    assert_ne!(told.mark, other.lstat("/a").await.unwrap().mark);
 }
 
 /// A node that says whether somebody was between two attempts at a lock at the moment when another file was replaced.

@@ -420,15 +420,15 @@ async fn a_link_has_times_of_its_own_and_nothing_else_to_set() {
     let set = async |at: &str, change: AttributeChange| {
         alice.vfs.set_link_attributes(&alice.session, &path(at), &change).await
     };
-    let before = alice.look("/a").await.unwrap();
+    let before = alice.lstat("/a").await.unwrap();
     let at = crate::clock::UnixMillis(1_000_000_000_000);
     let times = AttributeChange {
         times: Some((at, at)),
         ..AttributeChange::default()
     };
     set("/link", times.clone()).await.unwrap();
-    assert_eq!(alice.look("/link").await.unwrap().modified, at);
-    assert_eq!(alice.look("/a").await.unwrap(), before, "the target was changed");
+    assert_eq!(alice.lstat("/link").await.unwrap().modified, at);
+    assert_eq!(alice.lstat("/a").await.unwrap(), before, "the target was changed");
     let mode = AttributeChange {
         mode: Some(0o600),
         ..AttributeChange::default()
@@ -446,7 +446,7 @@ async fn a_link_has_times_of_its_own_and_nothing_else_to_set() {
         assert!(matches!(found, Err(VfsError::Unsupported(_))), "{found:?}");
     }
     set("/a", mode).await.unwrap();
-    assert_eq!(alice.look("/a").await.unwrap().mode, 0o600);
+    assert_eq!(alice.lstat("/a").await.unwrap().mode, 0o600);
     assert_eq!(set("/missing", times.clone()).await, Err(VfsError::NotFound));
     house.grants(vec![grant("/", &[List, Read])]);
     assert_eq!(

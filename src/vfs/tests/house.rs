@@ -285,12 +285,12 @@ impl User {
         }
     }
 
-    pub(super) async fn look(&self, at: &str) -> Result<Attributes, VfsError> {
+    pub(super) async fn lstat(&self, at: &str) -> Result<Attributes, VfsError> {
         self.vfs.attributes(&self.session, &path(at), false).await
     }
 
     pub(super) async fn size(&self, at: &str) -> Result<u64, VfsError> {
-        self.look(at).await.map(|attributes| attributes.size)
+        self.lstat(at).await.map(|attributes| attributes.size)
     }
 
     pub(super) async fn remove(&self, at: &str) -> Result<(), VfsError> {

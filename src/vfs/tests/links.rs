@@ -25,7 +25,7 @@ async fn links_beneath_the_mount_are_followed() {
     let alice = User::alice(&house);
     assert_eq!(alice.download("/short/file").await.unwrap(), b"content");
     assert_eq!(alice.download("/short/self").await.unwrap(), b"content");
-    assert_eq!(alice.look("/short").await.unwrap().file_type, FileType::Link);
+    assert_eq!(alice.lstat("/short").await.unwrap().file_type, FileType::Link);
     let behind = alice
         .vfs
         .attributes(&alice.session, &path("/short"), true)
@@ -36,7 +36,7 @@ async fn links_beneath_the_mount_are_followed() {
     alice.upload("/short/self", b"through the link").await.unwrap();
     assert_eq!(house.get("real/dir/new").unwrap(), b"n");
     assert_eq!(house.get("real/dir/file").unwrap(), b"through the link");
-    assert_eq!(alice.look("/short/self").await.unwrap().file_type, FileType::Link);
+    assert_eq!(alice.lstat("/short/self").await.unwrap().file_type, FileType::Link);
 }
 
 #[tokio::test]

@@ -100,12 +100,12 @@ async fn mounts_and_the_folders_that_lead_to_them_are_listed_once() {
     assert_eq!(names("/far/away").await, ["box"]);
     assert_eq!(names("/far/away/box").await, [] as [&str; 0]);
     assert_eq!(names("/shared").await, ["from-pool"]);
-    assert_eq!(alice.look("/far").await.unwrap().file_type, FileType::Folder);
+    assert_eq!(alice.lstat("/far").await.unwrap().file_type, FileType::Folder);
     std::os::unix::fs::symlink(".", house.on_disk("own-way")).unwrap();
     for at in ["/far", "/own-way/far"] {
         assert_eq!(alice.upload(at, b"x").await, Err(VfsError::IsFolder), "{at}");
     }
-    assert_eq!(alice.look("/far/away/box").await.unwrap().file_type, FileType::Folder);
+    assert_eq!(alice.lstat("/far/away/box").await.unwrap().file_type, FileType::Folder);
     assert!(house.root().join("pool/box").is_dir(), "made when first needed");
 }
 
@@ -119,8 +119,8 @@ async fn an_account_without_a_home_sees_only_its_mounts() {
     let alice = User::alice(&house);
     assert_eq!(alice.names("/").await, [("a".to_owned(), 0)]);
     assert_eq!(alice.names("/a").await, [("b".to_owned(), 0)]);
-    assert_eq!(alice.look("/").await.unwrap().file_type, FileType::Folder);
-    assert_eq!(alice.look("/other").await, Err(VfsError::NotFound));
+    assert_eq!(alice.lstat("/").await.unwrap().file_type, FileType::Folder);
+    assert_eq!(alice.lstat("/other").await, Err(VfsError::NotFound));
     assert_eq!(alice.list("/other").await.err(), Some(VfsError::NotFound));
     assert!(matches!(alice.make_folder("/other").await, Err(VfsError::Denied(_))));
     assert!(matches!(alice.upload("/other", b"x").await, Err(VfsError::Denied(_))));

@@ -266,7 +266,7 @@ async fn staged_names_hold_the_node_and_randomness_and_cannot_be_named_by_client
         "/.Argosy-Staging. .",
         "/alice/.argosy-staging",
     ] {
-        assert!(matches!(root.look(at).await, Err(VfsError::InvalidName(_))), "{at}");
+        assert!(matches!(root.lstat(at).await, Err(VfsError::InvalidName(_))), "{at}");
         assert!(
             matches!(root.open(at, &writing()).await.err(), Some(VfsError::InvalidName(_))),
             "{at}"

@@ -125,7 +125,7 @@ async fn attributes_are_seen_by_who_lists_the_folder_or_may_do_anything_to_the_p
     ] {
         let house = house();
         house.grants(grants.clone());
-        let result = User::alice(&house).look("/dir/old").await;
+        let result = User::alice(&house).lstat("/dir/old").await;
         assert_eq!(result.is_ok(), seen, "{grants:?}");
         if !seen {
             assert_eq!(result, Err(VfsError::Denied(List)));
@@ -194,7 +194,7 @@ async fn an_account_that_is_removed_disabled_or_expired_does_nothing() {
     let mut spec = super::house::account("/alice");
     spec.expires_at = Some(crate::clock::UnixMillis(1));
     house.account("alice", spec);
-    assert!(matches!(alice.look("/dir").await, Err(VfsError::Revoked(_))));
+    assert!(matches!(alice.lstat("/dir").await, Err(VfsError::Revoked(_))));
     house.change(|view| {
         view.accounts.remove("alice");
     });

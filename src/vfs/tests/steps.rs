@@ -12,7 +12,7 @@ use crate::clock::{Clock, UnixMillis};
 use crate::session::Credential;
 use crate::vfs::limits::{COPY_AT_ONCE_BYTES_MAX, STEP_UPLOADS_MAX};
 use crate::vfs::staged::copy;
-use crate::vfs::{Cleaned, NewUpload, StepUpload, VfsError};
+use crate::vfs::{Cleaned, NewUpload, ResumableUpload, VfsError};
 
 /// An upload of `length` bytes that is kept for an hour.
 fn new_upload(at: &str, length: usize) -> NewUpload {
@@ -36,7 +36,7 @@ impl User {
         id
     }
 
-    async fn go_on(&self, id: u128) -> StepUpload {
+    async fn go_on(&self, id: u128) -> ResumableUpload {
         let upload = self.vfs.go_on_with_steps(&self.session, id).await;
         upload.unwrap().unwrap()
     }

@@ -52,7 +52,7 @@ async fn a_folder_is_seen_and_told_of_once_it_is_whole_and_looks_as_if_made_ther
     };
     let folder = begin(&alice, "/new").await.unwrap();
     fill(&alice, &folder).await;
-    assert_eq!(alice.look("/new").await, Err(VfsError::NotFound));
+    assert_eq!(alice.lstat("/new").await, Err(VfsError::NotFound));
     assert_eq!((alice.names("/").await.len(), told()), (1, [1, 0]));
     folder.end(true).await.unwrap();
     assert_eq!(alice.download("/new/sub/f").await.unwrap(), b"12345");

@@ -96,7 +96,7 @@ async fn the_session_that_holds_a_staged_upload_sees_it_by_its_name() {
     assert_eq!(alice.size("/moved").await, Ok(5));
     file.commit().await.unwrap();
     assert_eq!(house.get("moved").unwrap(), b"12345");
-    assert_eq!(alice.look("/moved").await.unwrap().mode, 0o600);
+    assert_eq!(alice.lstat("/moved").await.unwrap().mode, 0o600);
     assert_eq!(house.get("up"), None);
 }
 

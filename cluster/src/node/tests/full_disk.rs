@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicBool;
 
 use super::*;
 use crate::envelope::wire::StateHeadV1;
-use crate::raft::{AppliedStore, Fatal, Room, RowChange};
+use crate::raft::{AppliedStore, DiskReserve, Fatal, RowChange};
 use crate::store::SledStore;
 
 /// A small file system in memory, gone at the end.
@@ -223,7 +223,7 @@ fn the_reserve_is_given_up_for_the_next_log_file_and_made_again() {
     std::fs::create_dir(&log).unwrap();
     std::fs::write(log.join("r-1.wal"), b"entries").unwrap();
     std::fs::write(log.join("r-2.part"), b"").unwrap();
-    let room = Room::new(log.clone(), small.path().join("reserve"));
+    let room = DiskReserve::new(log.clone(), small.path().join("reserve"));
     assert!(!room.look().unwrap());
     small.fill();
     std::fs::rename(log.join("r-2.part"), log.join("r-2.wal")).unwrap();

@@ -24,7 +24,7 @@ use raft_log::{RaftLog, Types};
 
 use super::convert;
 use super::fatal::Fatal;
-use super::room::Room;
+use super::room::DiskReserve;
 use super::types::{LogEntry, LogId, RaftVote, TypeConfig};
 use crate::envelope::{Blob, LogIdV1, VoteV1};
 use crate::limits::{
@@ -168,7 +168,7 @@ type NeededAfter = Arc<dyn Fn() -> Option<u64> + Send + Sync>;
 pub struct DiskLog {
     log: Arc<Mutex<RaftLog<Wal>>>,
     alarm: Arc<Alarm>,
-    room: Arc<Room>,
+    room: Arc<DiskReserve>,
     /// Bytes appended since the room was last looked after.
     appended: Arc<AtomicUsize>,
     /// A commit index waits to be written with the next entries, or a moment later without.
@@ -196,7 +196,7 @@ fn lock(log: &Mutex<RaftLog<Wal>>) -> MutexGuard<'_, RaftLog<Wal>> {
 
 impl DiskLog {
     /// Opens or makes the log in `folder`; locks the folder until the last handle is gone.
-    pub fn open(folder: &Path, room: Arc<Room>, fatal: Fatal) -> io::Result<Self> {
+    pub fn open(folder: &Path, room: Arc<DiskReserve>, fatal: Fatal) -> io::Result<Self> {
         std::fs::create_dir_all(folder)?;
         let mut config = raft_log::Config::new(folder.display());
         config.wal.chunk_max_size = Some(LOG_CHUNK_BYTES);

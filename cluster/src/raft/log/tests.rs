@@ -15,7 +15,7 @@ use crate::envelope::Blob;
 use crate::raft::machine::{Machine, Recovered};
 use crate::raft::memory_log::MemoryLog;
 use crate::raft::types::{LeaderId, LogEntry, LogId, RaftVote, TypeConfig};
-use crate::raft::{Fatal, Room, on_disk};
+use crate::raft::{DiskReserve, Fatal, on_disk};
 use crate::sim::{Disk, Ledger, MemoryStore};
 use crate::store;
 
@@ -72,7 +72,7 @@ fn entry(index: u64) -> LogEntry {
 
 fn open(folder: &std::path::Path) -> (DiskLog, Fatal) {
     let fatal = Fatal::default();
-    let room = Arc::new(Room::new(folder.to_owned(), folder.join("reserve")));
+    let room = Arc::new(DiskReserve::new(folder.to_owned(), folder.join("reserve")));
     (DiskLog::open(folder, room, fatal.clone()).unwrap(), fatal)
 }
 

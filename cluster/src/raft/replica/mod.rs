@@ -14,7 +14,7 @@ use super::rows::{self, RequestRowV1, SettingsRowV1};
 use super::types::{LogEntry, LogId, StoredMembership};
 use super::{cluster, convert};
 use crate::envelope::wire::{Framed, StateHeadV1};
-use crate::envelope::{Answer, AppCommand, Blob, Envelope};
+use crate::envelope::{AppCommand, ApplyResult, Blob, Envelope};
 use crate::limits::{REQUEST_IDS_MAX, ROWS_PACKED_FROM};
 use crate::planted::{self, Bug};
 use crate::{ApplyContext, CodecError, StateMachine, StoredRow, interlaced};
@@ -77,13 +77,13 @@ impl<M: StateMachine> Replica<M> {
 
     /// Applies one entry. Changed rows are added to `changes`. An error leaves the state unusable: an unknown
     /// command stops the node.
-    pub fn apply(&mut self, entry: &LogEntry, changes: &mut Vec<RowChange>) -> Result<Answer, CodecError> {
+    pub fn apply(&mut self, entry: &LogEntry, changes: &mut Vec<RowChange>) -> Result<ApplyResult, CodecError> {
         let index = entry.log_id.index;
         let answer = match &entry.payload {
-            EntryPayload::Blank => Answer::Nothing,
+            EntryPayload::Blank => ApplyResult::Nothing,
             EntryPayload::Membership(membership) => {
                 self.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
-                Answer::Nothing
+                ApplyResult::Nothing
             }
             EntryPayload::Normal(Blob(bytes)) => match Envelope::decode(bytes)? {
                 Envelope::App(command) => self.apply_app(index, &command, changes)?,
@@ -91,7 +91,7 @@ impl<M: StateMachine> Replica<M> {
                     let mut writer = Writer { replica: self, changes };
                     cluster::apply(&mut writer, index, &command, M::FEATURE_LEVEL_MAX)?
                 }
-                Envelope::Blank | Envelope::Membership(_) => Answer::Nothing,
+                Envelope::Blank | Envelope::Membership(_) => ApplyResult::Nothing,
             },
         };
         self.last = Some(entry.log_id);
@@ -103,19 +103,19 @@ impl<M: StateMachine> Replica<M> {
         revision: u64,
         app: &AppCommand,
         changes: &mut Vec<RowChange>,
-    ) -> Result<Answer, CodecError> {
+    ) -> Result<ApplyResult, CodecError> {
         let known = self.requests.get(&app.request.0).copied();
         if let Some(at) = known
             && !planted::is(Bug::RetryAppliedTwice)
             && let Some(before) = rows::get::<RequestRowV1>(&self.rows, &rows::request_key(at))?
         {
             return Ok(if before.body_hash == app.body_hash {
-                Answer::App {
+                ApplyResult::App {
                     revision: at,
                     outcome: before.outcome,
                 }
             } else {
-                Answer::Reused
+                ApplyResult::Reused
             });
         }
         let command = M::decode_command(&app.command)?;
@@ -139,7 +139,7 @@ impl<M: StateMachine> Replica<M> {
         self.put(rows::request_key(revision), Some((&*row.encode()).into()), changes);
         self.requests.insert(app.request.0, revision);
         self.forget_old_requests(changes)?;
-        Ok(Answer::App { revision, outcome })
+        Ok(ApplyResult::App { revision, outcome })
     }
 
     /// The oldest request ids make room, in log order.
@@ -228,7 +228,7 @@ impl<M: StateMachine> Replica<M> {
 
 /// What `app` would be answered at `revision` after these rows, without doing it anywhere.
 #[cfg(feature = "planted")]
-pub(super) fn answer_alone<M: StateMachine>(rows: Rows, revision: u64, app: &AppCommand) -> Option<Answer> {
+pub(super) fn answer_alone<M: StateMachine>(rows: Rows, revision: u64, app: &AppCommand) -> Option<ApplyResult> {
     let mut copy = Replica::<M>::restore(&StateHeadV1::default(), rows).ok()?;
     copy.apply_app(revision, app, &mut Vec::new()).ok()
 }

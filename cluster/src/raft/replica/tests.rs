@@ -24,11 +24,11 @@ impl Fixture {
             feature_level: 1,
             data_key_id: 1,
         };
-        assert!(matches!(fixture.cluster(found), Answer::Done { .. }));
+        assert!(matches!(fixture.cluster(found), ApplyResult::Done { .. }));
         fixture
     }
 
-    fn apply(&mut self, envelope: &Envelope) -> Result<Answer, CodecError> {
+    fn apply(&mut self, envelope: &Envelope) -> Result<ApplyResult, CodecError> {
         self.index += 1;
         let log_id = LogId::new(LeaderId { term: 1, node_id: 1 }, self.index);
         let entry = LogEntry {
@@ -45,13 +45,13 @@ impl Fixture {
         answer
     }
 
-    fn write(&mut self, request: u8, operation: u64) -> Answer {
+    fn write(&mut self, request: u8, operation: u64) -> ApplyResult {
         let body = Bytes::from(Ledger::encode_command(&operation));
         self.apply(&Envelope::App(AppCommand::new(RequestId([request; 16]), body)))
             .unwrap()
     }
 
-    fn cluster(&mut self, command: ClusterCommand) -> Answer {
+    fn cluster(&mut self, command: ClusterCommand) -> ApplyResult {
         self.apply(&Envelope::Cluster(command)).unwrap()
     }
 
@@ -63,7 +63,7 @@ impl Fixture {
         });
     }
 
-    fn admit(&mut self, token: u8, secret: u8, name: &str, request: u8, now_ms: u64) -> Answer {
+    fn admit(&mut self, token: u8, secret: u8, name: &str, request: u8, now_ms: u64) -> ApplyResult {
         self.cluster(ClusterCommand::AdmitNode(AdmitNode {
             token: [token; 16],
             secret_hash: [secret; 32],
@@ -89,7 +89,7 @@ fn a_request_id_with_another_body_is_refused_and_changes_nothing() {
     let mut fixture = Fixture::new();
     fixture.write(1, 10);
     let before = fixture.replica.hash;
-    assert_eq!(fixture.write(1, 99), Answer::Reused);
+    assert_eq!(fixture.write(1, 99), ApplyResult::Reused);
     assert_eq!(fixture.replica.hash, before);
 }
 
@@ -101,11 +101,11 @@ fn the_oldest_request_ids_make_room_in_log_order() {
         fixture.write(request, u64::from(request));
     }
     assert_eq!(ClusterRows::new(fixture.replica.rows()).request_ids(), 3);
-    let Answer::App { revision, .. } = fixture.write(5, 5) else {
+    let ApplyResult::App { revision, .. } = fixture.write(5, 5) else {
         panic!()
     };
     assert!(revision < fixture.index, "remembered");
-    let Answer::App { revision, .. } = fixture.write(1, 1) else {
+    let ApplyResult::App { revision, .. } = fixture.write(1, 1) else {
         panic!()
     };
     assert_eq!(revision, fixture.index, "forgotten, so it is a new request");
@@ -125,15 +125,15 @@ fn a_state_that_is_stored_and_restored_goes_on_as_before() {
 fn a_join_token_admits_one_node_once() {
     let mut fixture = Fixture::new();
     fixture.issue(1, 1_000);
-    let check = |answer: Answer, refusal| assert_eq!(answer, Answer::Refused(refusal));
+    let check = |answer: ApplyResult, refusal| assert_eq!(answer, ApplyResult::Refused(refusal));
     check(fixture.admit(9, 9, "two", 1, 10), Refusal::TokenUnknown);
     check(fixture.admit(1, 9, "two", 1, 10), Refusal::TokenUnknown);
     check(fixture.admit(1, 1, "two", 1, 1_000), Refusal::TokenExpired);
     check(fixture.admit(1, 1, "one", 1, 10), Refusal::NameTaken);
-    assert_eq!(fixture.admit(1, 1, "two", 1, 10), Answer::Admitted { node: 2 });
+    assert_eq!(fixture.admit(1, 1, "two", 1, 10), ApplyResult::Admitted { node: 2 });
     assert_eq!(
         fixture.admit(1, 1, "two", 1, 10),
-        Answer::Admitted { node: 2 },
+        ApplyResult::Admitted { node: 2 },
         "the same request again"
     );
     check(fixture.admit(1, 1, "three", 2, 10), Refusal::TokenUsed);
@@ -144,15 +144,18 @@ fn a_node_id_is_never_given_out_again() {
     let mut fixture = Fixture::new();
     fixture.issue(1, 1_000);
     fixture.issue(2, 1_000);
-    assert_eq!(fixture.admit(1, 1, "two", 1, 10), Answer::Admitted { node: 2 });
+    assert_eq!(fixture.admit(1, 1, "two", 1, 10), ApplyResult::Admitted { node: 2 });
     assert!(matches!(
         fixture.cluster(ClusterCommand::ForgetNode { node: 2 }),
-        Answer::Done { .. }
+        ApplyResult::Done { .. }
     ));
-    assert_eq!(fixture.admit(1, 1, "two", 1, 10), Answer::Refused(Refusal::TokenUsed));
+    assert_eq!(
+        fixture.admit(1, 1, "two", 1, 10),
+        ApplyResult::Refused(Refusal::TokenUsed)
+    );
     assert_eq!(
         fixture.admit(2, 2, "two", 1, 10),
-        Answer::Admitted { node: 3 },
+        ApplyResult::Admitted { node: 3 },
         "the name is free, the id is not"
     );
 }
@@ -162,11 +165,11 @@ fn settings_never_go_back() {
     let mut fixture = Fixture::new();
     assert!(matches!(
         fixture.cluster(ClusterCommand::SetDataKey { key_id: 3 }),
-        Answer::Done { .. }
+        ApplyResult::Done { .. }
     ));
     assert_eq!(
         fixture.cluster(ClusterCommand::SetDataKey { key_id: 2 }),
-        Answer::Refused(Refusal::GoesBack)
+        ApplyResult::Refused(Refusal::GoesBack)
     );
     assert_eq!(ClusterRows::new(fixture.replica.rows()).data_key_id(), 3);
 }

@@ -16,7 +16,7 @@ use crate::protocols::ftp::data::candidates::Candidates;
 use crate::protocols::ftp::data::passive::Expected;
 use crate::protocols::ftp::data::{Opening, Privacy};
 use crate::protocols::ftp::limits::{BAD_LINES_MAX, LAST_WORD_MAX, LOOKUP_MAX, QUEUE_MAX};
-use crate::protocols::ftp::state::{Door, PassiveForm, Step, Task, Transfer};
+use crate::protocols::ftp::state::{DataChannelMode, PassiveForm, Step, Task, Transfer};
 use crate::protocols::ftp::transfer::{self, Ended, Received, Work};
 use crate::protocols::ftp::verbs::{self, Context, Done};
 use crate::protocols::ftp::wire::{Command, Line, Reply, address, command};
@@ -39,7 +39,7 @@ impl Connection {
         let holds_nul = line == Line::Nul;
         match self.state.line(line) {
             Step::Reply(reply) => {
-                if self.state.door != Door::Passive {
+                if self.state.door != DataChannelMode::Passive {
                     // PORT, PROT or ABOR has closed it, and who came there.
                     self.opening = None;
                 }
@@ -256,8 +256,8 @@ impl Connection {
             .stream()
             .and_then(|stream| stream.socket().local_addr().ok());
         let opening = match (transfer.door, self.opening.take(), own) {
-            (Door::Passive, Some(opening), _) => opening,
-            (Door::Active(to), _, Some(own)) => Opening::Active(to, own.ip()),
+            (DataChannelMode::Passive, Some(opening), _) => opening,
+            (DataChannelMode::Active(to), _, Some(own)) => Opening::Active(to, own.ip()),
             _ => {
                 return self
                     .say(&Reply::new(425, "PASV, EPSV, PORT or EPRT comes first."))

@@ -29,7 +29,7 @@ pub(super) enum ControlError {
     #[error(transparent)]
     Resumption(#[from] rustls::Error),
     #[error(transparent)]
-    ClientCertificate(#[from] crate::auth::Refused),
+    ClientCertificate(#[from] crate::auth::AuthError),
 }
 
 /// A control connection's bytes.

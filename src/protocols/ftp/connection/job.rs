@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::Next;
-use crate::auth::Refused;
+use crate::auth::AuthError;
 use crate::catalog::FtpSettings;
 use crate::protocols::ftp::data::stream::Gauge;
 use crate::protocols::ftp::limits::{RATE_SECONDS, WATCH_EVERY};
@@ -21,7 +21,7 @@ use crate::session::Principal;
 /// What came of a job.
 pub(super) enum Outcome {
     /// Of a sign-in: who was claimed, and who it is or why not.
-    Proven(String, Result<Principal, Refused>),
+    Proven(String, Result<Principal, AuthError>),
     /// Of the search for the address that PASV tells.
     Address(Result<Ipv4Addr, Reply>),
     /// Of a question to the Vfs.

@@ -8,14 +8,13 @@ use zeroize::Zeroizing;
 use super::control::ControlError;
 use super::job::{Job, Kind, Outcome};
 use super::{Connection, ConnectionEndError};
-use crate::auth::Joined;
-use crate::auth::Refused;
+use crate::auth::{AuthError, Joined};
 use crate::catalog::DataPeer;
 use crate::listener::tls::TlsConfigError;
 use crate::protocols::ftp::limits::CONTROL_HANDSHAKE_MAX;
 use crate::protocols::ftp::login;
 use crate::protocols::ftp::wire::Reply;
-use crate::protocols::node::{Arrival, Claim, NotBegun};
+use crate::protocols::node::{FailedLogin, LoginRequest, SessionStartError};
 use crate::session::Principal;
 
 impl Connection {
@@ -98,7 +97,7 @@ impl Connection {
     pub(super) async fn proven(
         &mut self,
         user: String,
-        proven: Result<Principal, Refused>,
+        proven: Result<Principal, AuthError>,
     ) -> Result<(), ConnectionEndError> {
         self.begin(&user, proven, "password").await
     }
@@ -106,7 +105,7 @@ impl Connection {
     async fn begin(
         &mut self,
         user: &str,
-        proven: Result<Principal, Refused>,
+        proven: Result<Principal, AuthError>,
         method: &'static str,
     ) -> Result<(), ConnectionEndError> {
         let proven = proven.map(|principal| match &self.certificate {
@@ -117,7 +116,7 @@ impl Connection {
         let protocol = self.protocol();
         let begun = match proven {
             Ok(principal) => {
-                let arrival = Arrival {
+                let arrival = LoginRequest {
                     principal,
                     peer: self.peer,
                     service: &self.service.name,
@@ -128,7 +127,7 @@ impl Connection {
                 };
                 self.service.node.begin(arrival).await
             }
-            Err(reason) => Err(NotBegun::Refused(reason)),
+            Err(reason) => Err(SessionStartError::Refused(reason)),
         };
         match begun {
             Ok(registered) => {
@@ -138,17 +137,17 @@ impl Connection {
                 self.active_at = Instant::now();
                 self.say(&Reply::new(welcome, "Welcome.")).await
             }
-            Err(NotBegun::TooMany(limit)) => {
+            Err(SessionStartError::TooMany(limit)) => {
                 let text = limit.to_string();
                 // The proof was good: what else could have been one is no matter.
-                let claim = Claim {
+                let claim = FailedLogin {
                     certificate: None,
                     ..self.claim(user, method)
                 };
                 self.record_refusal(&claim, text.clone());
                 Err(self.goodbye(&text).await)
             }
-            Err(NotBegun::Refused(reason)) => {
+            Err(SessionStartError::Refused(reason)) => {
                 self.record_refusal(&self.claim(user, method), reason.to_string());
                 self.state.refused();
                 self.attempts += 1;
@@ -160,8 +159,8 @@ impl Connection {
         }
     }
 
-    fn claim<'a>(&'a self, user: &'a str, method: &'static str) -> Claim<'a> {
-        Claim {
+    fn claim<'a>(&'a self, user: &'a str, method: &'static str) -> FailedLogin<'a> {
+        FailedLogin {
             user,
             peer: self.peer,
             service: &self.service.name,
@@ -171,7 +170,7 @@ impl Connection {
         }
     }
 
-    fn record_refusal(&self, claim: &Claim<'_>, reason: String) {
+    fn record_refusal(&self, claim: &FailedLogin<'_>, reason: String) {
         self.service.node.refused(&self.service.refused_logins, claim, reason);
     }
 

@@ -51,7 +51,7 @@ pub enum Login {
 
 /// How the next data connection comes about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Door {
+pub enum DataChannelMode {
     /// Nothing was said.
     None,
     /// The client connects to the port that it was told.
@@ -66,7 +66,7 @@ pub struct Transfer {
     /// What.
     pub kind: TransferKind,
     /// How the connection comes about.
-    pub door: Door,
+    pub door: DataChannelMode,
     /// TLS goes round it.
     pub private: bool,
     /// Ends of lines are converted.
@@ -171,7 +171,7 @@ pub struct State {
     pub(super) rename_from: Option<VirtualPath>,
     pub(super) sized: bool,
     pub(super) private: bool,
-    pub(super) door: Door,
+    pub(super) door: DataChannelMode,
     pub(super) only_epsv: bool,
     pub(super) facts: Facts,
     pub(super) hash: Hash,
@@ -195,7 +195,7 @@ impl State {
             sized: false,
             // Without PBSZ and PROT an implicit connection is private all over, as its clients expect.
             private: implicit,
-            door: Door::None,
+            door: DataChannelMode::None,
             only_epsv: false,
             facts: Facts::default(),
             hash: Hash::Sha256,
@@ -333,7 +333,7 @@ impl State {
 
     /// A passive port was opened.
     pub fn opened_passive(&mut self) {
-        self.door = Door::Passive;
+        self.door = DataChannelMode::Passive;
     }
 
     /// A task was done.

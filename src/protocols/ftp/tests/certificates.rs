@@ -113,7 +113,7 @@ fn judged(world: &World) -> Vec<Result<(), CloseReason>> {
     let sessions = world.registry.list();
     sessions
         .iter()
-        .map(|session| auth::judge(&view, session, "node-1", now))
+        .map(|session| auth::revalidate_session(&view, session, "node-1", now))
         .collect()
 }
 

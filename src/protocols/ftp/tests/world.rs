@@ -19,9 +19,9 @@ use crate::clock::Clock;
 use crate::events::Journal;
 use crate::ids::Name;
 use crate::listener::tls::{Built, Identity, Ingredients};
-use crate::listener::{Listener, Surroundings, TlsSource};
+use crate::listener::{Listener, ListenerContext, TlsSource};
 use crate::path::VirtualPath;
-use crate::protocols::Node;
+use crate::protocols::ServiceContext;
 use crate::protocols::ftp::{FtpService, Shared};
 use crate::session::Registry;
 use crate::units::ByteSize;
@@ -115,7 +115,7 @@ impl World {
             }
         };
         let held = crate::protocols::held::testing::InMemory::new(clock.clone());
-        let node = Node {
+        let node = ServiceContext {
             name: "node-1".to_owned(),
             views: views.clone(),
             registry: registry.clone(),
@@ -140,7 +140,7 @@ impl World {
             address.parse().unwrap(),
             name("ftp"),
             service,
-            Surroundings::alone(journal.clone()),
+            ListenerContext::alone(journal.clone()),
         )
         .unwrap();
         Self {

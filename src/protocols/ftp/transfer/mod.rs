@@ -207,7 +207,7 @@ async fn store(work: Work, opening: Opening, path: VirtualPath, append: bool) ->
                 format!("The file has {size} bytes; it cannot go on at {offset}."),
             ));
         }
-        let cut = file.go_on_at(offset).await;
+        let cut = file.resume_at(offset).await;
         cut.map_err(|error| work.refusal(&error))?;
     }
     work.begin("").await;

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use crate::protocols::ftp::state::{Door, PassiveForm, State, Step};
+use crate::protocols::ftp::state::{DataChannelMode, PassiveForm, State, Step};
 use crate::protocols::ftp::wire::Reply;
 use crate::protocols::ftp::wire::address::Family;
 use crate::protocols::ftp::wire::command::Epsv;
@@ -15,7 +15,7 @@ impl State {
         if Family::of(self.policy.peer) == Family::V6 {
             return Step::Reply(Reply::new(425, "PASV has no room for an IPv6 address; use EPSV."));
         }
-        self.door = Door::None;
+        self.door = DataChannelMode::None;
         Step::OpenPassive(PassiveForm::Plain)
     }
 
@@ -29,7 +29,7 @@ impl State {
             Epsv::OtherFamily => Step::Reply(self.other_family()),
             Epsv::Family(family) if family != own => Step::Reply(self.other_family()),
             Epsv::Any | Epsv::Family(_) => {
-                self.door = Door::None;
+                self.door = DataChannelMode::None;
                 Step::OpenPassive(PassiveForm::Extended)
             }
         }
@@ -47,7 +47,7 @@ impl State {
             // The reply that RFC 2577 (3) names.
             return Reply::new(504, format!("Data connections go to ports from {PORT_MIN} on."));
         }
-        self.door = Door::Active(address);
+        self.door = DataChannelMode::Active(address);
         Reply::new(200, "The address is taken.")
     }
 }

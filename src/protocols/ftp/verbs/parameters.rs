@@ -1,6 +1,6 @@
 //! TYPE, STRU, MODE, REST, ALLO, ABOR: the parameters of the next transfer.
 
-use crate::protocols::ftp::state::{Door, State};
+use crate::protocols::ftp::state::{DataChannelMode, State};
 use crate::protocols::ftp::wire::Reply;
 use crate::protocols::ftp::wire::command::Representation;
 
@@ -57,8 +57,8 @@ impl State {
         self.offset = 0;
         self.announced = None;
         // TLS may have begun on a data connection already: that is for nothing that still comes.
-        if self.private && self.door == Door::Passive {
-            self.door = Door::None;
+        if self.private && self.door == DataChannelMode::Passive {
+            self.door = DataChannelMode::None;
         }
         Reply::new(226, "Nothing runs.")
     }

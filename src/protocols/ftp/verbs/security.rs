@@ -1,6 +1,6 @@
 //! AUTH, PBSZ, PROT, CCC (RFC 2228, RFC 4217).
 
-use crate::protocols::ftp::state::{Door, Login, State, Step, Tls};
+use crate::protocols::ftp::state::{DataChannelMode, Login, State, Step, Tls};
 use crate::protocols::ftp::wire::Reply;
 use crate::protocols::ftp::wire::command::{Level, Mechanism};
 
@@ -50,8 +50,8 @@ impl State {
             }
             Level::Clear => {
                 // A port that was opened for TLS may take anybody, as TLS tells who it is.
-                if self.private && self.door == Door::Passive {
-                    self.door = Door::None;
+                if self.private && self.door == DataChannelMode::Passive {
+                    self.door = DataChannelMode::None;
                 }
                 self.private = false;
                 Reply::new(200, "Data connections are clear.")

@@ -1,7 +1,7 @@
 //! RETR, STOR, APPE, STOU, LIST, NLST, MLSD: what is to be transferred, and whether it may be now.
 
 use crate::protocols::ftp::listing::Form;
-use crate::protocols::ftp::state::{Door, State, Step, Transfer, TransferKind};
+use crate::protocols::ftp::state::{DataChannelMode, State, Step, Transfer, TransferKind};
 use crate::protocols::ftp::wire::{Command, Reply};
 
 impl State {
@@ -15,7 +15,7 @@ impl State {
                 "TLS is required on data connections: PROT P comes first.",
             ));
         }
-        if self.door == Door::None {
+        if self.door == DataChannelMode::None {
             return Step::Reply(Reply::new(425, "PASV, EPSV, PORT or EPRT comes first."));
         }
         let kind = match self.kind(command) {
@@ -33,7 +33,7 @@ impl State {
         Step::Transfer(Transfer {
             offset: if from_end || !of_file { 0 } else { offset },
             kind,
-            door: std::mem::replace(&mut self.door, Door::None),
+            door: std::mem::replace(&mut self.door, DataChannelMode::None),
             private: self.private,
             ascii: self.ascii,
             announced: announced.filter(|_| !self.ascii),

@@ -9,11 +9,13 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::guard::{self, Change};
-use super::{Asked, DECLARATION, Depth, Elsewhere, Refusal, bad_request, depth, href, place_of, status_of, xml_answer};
+use super::{
+    DECLARATION, Depth, Elsewhere, Refusal, RequestContext, bad_request, depth, href, place_of, status_of, xml_answer,
+};
 use crate::catalog::StoragePath;
 use crate::clock::UnixMillis;
 use crate::path::VirtualPath;
-use crate::protocols::http::answer::{self, Answer};
+use crate::protocols::http::answer::{self, Response};
 use crate::protocols::http::conditions;
 use crate::protocols::http::files::{hold_to, take};
 use crate::protocols::http::limits::UPLOAD_LONG;
@@ -31,7 +33,7 @@ fn not_here() -> Refusal {
 }
 
 /// PUT.
-pub async fn put(asked: &Asked<'_>, body: &mut Incoming) -> Result<Answer, Refusal> {
+pub async fn put(asked: &RequestContext<'_>, body: &mut Incoming) -> Result<Response, Refusal> {
     let headers = &asked.head.headers;
     if headers.contains_key(header::CONTENT_RANGE) {
         return Err(bad_request("a part cannot be put; send the whole"));
@@ -99,7 +101,7 @@ pub async fn put(asked: &Asked<'_>, body: &mut Incoming) -> Result<Answer, Refus
 const MTIME: header::HeaderName = header::HeaderName::from_static("x-oc-mtime");
 
 /// The time that ownCloud's clients and those like them send with a file, in Unix seconds; whether it was set.
-async fn date(asked: &Asked<'_>, file: &OpenFile) -> bool {
+async fn date(asked: &RequestContext<'_>, file: &OpenFile) -> bool {
     let sent = asked.head.headers.get(MTIME).and_then(|text| text.to_str().ok());
     let whole = sent.and_then(|text| text.trim().split('.').next()?.parse::<i64>().ok());
     let Some(millis) = whole.and_then(|seconds| seconds.checked_mul(1000)) else {
@@ -113,7 +115,7 @@ async fn date(asked: &Asked<'_>, file: &OpenFile) -> bool {
 }
 
 /// MKCOL.
-pub async fn make_folder(asked: &Asked<'_>, body: &Incoming) -> Result<Answer, Refusal> {
+pub async fn make_folder(asked: &RequestContext<'_>, body: &Incoming) -> Result<Response, Refusal> {
     if !body.is_end_stream() {
         let detail = "a folder is made without a body";
         return Err(problem(StatusCode::UNSUPPORTED_MEDIA_TYPE, "body", detail));
@@ -136,7 +138,7 @@ pub async fn make_folder(asked: &Asked<'_>, body: &Incoming) -> Result<Answer, R
     }
 }
 
-fn walker<'a>(asked: &'a Asked<'_>) -> Walker<'a> {
+fn walker<'a>(asked: &'a RequestContext<'_>) -> Walker<'a> {
     Walker {
         vfs: &asked.vfs,
         session: asked.session(),
@@ -144,7 +146,7 @@ fn walker<'a>(asked: &'a Asked<'_>) -> Walker<'a> {
 }
 
 /// Some of a tree was done and some not: 207 with what was not (RFC 4918, 9.6.1).
-fn partly(failures: &[Failure]) -> Answer {
+fn partly(failures: &[Failure]) -> Response {
     let mut text = format!("{DECLARATION}<D:multistatus xmlns:D=\"DAV:\">\n");
     for Failure { path, error } in failures {
         let status = status_of(error);
@@ -160,7 +162,7 @@ fn partly(failures: &[Failure]) -> Answer {
 }
 
 /// A refusal of the place itself is the answer; those of what is under it are listed.
-fn ended(asked: &Asked<'_>, top: &VirtualPath, failures: &[Failure]) -> Result<(), Refusal> {
+fn ended(asked: &RequestContext<'_>, top: &VirtualPath, failures: &[Failure]) -> Result<(), Refusal> {
     match failures {
         [] => Ok(()),
         [one] if one.path == *top => Err(asked.refusal(&one.error)),
@@ -169,7 +171,7 @@ fn ended(asked: &Asked<'_>, top: &VirtualPath, failures: &[Failure]) -> Result<(
 }
 
 /// Removes whatever is there, itself and not what a link leads to.
-async fn remove(asked: &Asked<'_>, path: &VirtualPath) -> Result<(), Refusal> {
+async fn remove(asked: &RequestContext<'_>, path: &VirtualPath) -> Result<(), Refusal> {
     let refused = |error| asked.refusal(&error);
     let there = asked
         .vfs
@@ -192,7 +194,7 @@ async fn remove(asked: &Asked<'_>, path: &VirtualPath) -> Result<(), Refusal> {
 }
 
 /// DELETE.
-pub async fn delete(asked: &Asked<'_>) -> Result<Answer, Refusal> {
+pub async fn delete(asked: &RequestContext<'_>) -> Result<Response, Refusal> {
     let path = asked.path();
     if path.is_root() {
         // All that an account has must not go by one path too short.
@@ -222,7 +224,7 @@ pub async fn delete(asked: &Asked<'_>) -> Result<Answer, Refusal> {
 }
 
 /// Where a COPY or MOVE goes to.
-fn destination(asked: &Asked<'_>) -> Result<VirtualPath, Refusal> {
+fn destination(asked: &RequestContext<'_>) -> Result<VirtualPath, Refusal> {
     let sent = asked
         .head
         .headers
@@ -240,7 +242,7 @@ fn destination(asked: &Asked<'_>) -> Result<VirtualPath, Refusal> {
 }
 
 /// COPY and MOVE.
-pub async fn relocate(asked: &Asked<'_>, moves: bool) -> Result<Answer, Refusal> {
+pub async fn relocate(asked: &RequestContext<'_>, moves: bool) -> Result<Response, Refusal> {
     let (from, to) = (asked.path(), destination(asked)?);
     let headers = &asked.head.headers;
     let overwrite = match headers.get("overwrite").map(http::HeaderValue::as_bytes) {
@@ -307,7 +309,7 @@ pub async fn relocate(asked: &Asked<'_>, moves: bool) -> Result<Answer, Refusal>
 
 /// Files replace files in one step; whatever else is in the way goes once what comes is there.
 async fn carry_out(
-    asked: &Asked<'_>,
+    asked: &RequestContext<'_>,
     (from, source): (&VirtualPath, &Attributes),
     (to, there): (&VirtualPath, Option<&Attributes>),
     (moves, deep, overwrite): (bool, bool, bool),
@@ -339,7 +341,7 @@ async fn carry_out(
 }
 
 async fn carry(
-    asked: &Asked<'_>,
+    asked: &RequestContext<'_>,
     (from, source): (&VirtualPath, &Attributes),
     to: &VirtualPath,
     overwrite: bool,
@@ -359,7 +361,7 @@ async fn outcome<T>(task: JoinHandle<Result<T, VfsError>>) -> Result<T, VfsError
 /// storage all of this is done though the client leaves, and the locks on what is gone end too. What comes from another
 /// storage is copied first, and does not come if the client leaves before.
 async fn replace(
-    asked: &Asked<'_>,
+    asked: &RequestContext<'_>,
     (from, source): (&VirtualPath, &Attributes),
     to: &VirtualPath,
     place: Option<&StoragePath>,
@@ -445,7 +447,7 @@ fn beside(path: &VirtualPath, done: &str) -> Result<VirtualPath, Refusal> {
 /// A COPY to the name of something else, which stays where the storage has no room for both, or the client leaves. For who
 /// may not do under other names what this takes, it is removed first.
 async fn copy_over(
-    asked: &Asked<'_>,
+    asked: &RequestContext<'_>,
     from: &VirtualPath,
     to: &VirtualPath,
     (is_file, deep): (bool, bool),
@@ -484,7 +486,7 @@ async fn copy_over(
 }
 
 async fn copy(
-    asked: &Asked<'_>,
+    asked: &RequestContext<'_>,
     from: &VirtualPath,
     to: &VirtualPath,
     file: bool,

@@ -9,13 +9,12 @@ use std::sync::Arc;
 use http::StatusCode;
 
 use super::lock::{parse_token, show_token};
-use super::{Asked, Refusal, bad_request, condition, href, place_of};
+use super::{Refusal, RequestContext, bad_request, condition, href, place_of};
 use crate::catalog::{Lock, StoragePath};
 use crate::path::VirtualPath;
 use crate::protocols::held::Locks;
-use crate::protocols::http::answer;
-use crate::protocols::http::conditions;
 use crate::protocols::http::limits::IF_CONDITIONS_MAX;
+use crate::protocols::http::{answer, conditions};
 use crate::vfs::{Attributes, FileType, VfsError};
 
 /// One place that a request changes.
@@ -98,7 +97,7 @@ impl If {
     }
 
     /// Of a request; none: an empty one.
-    pub fn of(asked: &Asked<'_>) -> Result<Self, Refusal> {
+    pub fn of(asked: &RequestContext<'_>) -> Result<Self, Refusal> {
         let Some(header) = asked.head.headers.get("if") else {
             return Ok(Self::default());
         };
@@ -115,12 +114,12 @@ impl If {
         })
     }
 
-    fn has(&self, lock: &Lock, asked: &Asked<'_>) -> bool {
+    fn has(&self, lock: &Lock, asked: &RequestContext<'_>) -> bool {
         lock.account == *asked.session().account() && self.tokens().any(|token| token == lock.token)
     }
 
     /// Whether one of its lists holds; an empty one does.
-    async fn holds(&self, asked: &Asked<'_>) -> Result<bool, Refusal> {
+    async fn holds(&self, asked: &RequestContext<'_>) -> Result<bool, Refusal> {
         let mut known = HashMap::new();
         for list in &self.0 {
             let resource = match &list.resource {
@@ -147,7 +146,7 @@ struct State {
 }
 
 impl State {
-    async fn of(asked: &Asked<'_>, path: Option<&VirtualPath>) -> Result<Self, Refusal> {
+    async fn of(asked: &RequestContext<'_>, path: Option<&VirtualPath>) -> Result<Self, Refusal> {
         let nothing = Self {
             locks: Vec::new(),
             etag: None,
@@ -174,7 +173,7 @@ impl State {
 }
 
 /// Where a path lies, as far as anybody may know; `None`: nowhere that locks could be.
-pub async fn located(asked: &Asked<'_>, path: &VirtualPath) -> Result<Option<StoragePath>, Refusal> {
+pub async fn located(asked: &RequestContext<'_>, path: &VirtualPath) -> Result<Option<StoragePath>, Refusal> {
     match asked.vfs.location(asked.session(), path, false).await {
         Ok(place) => Ok(place),
         Err(
@@ -189,7 +188,7 @@ pub async fn located(asked: &Asked<'_>, path: &VirtualPath) -> Result<Option<Sto
 }
 
 /// Refuses what a lock, a condition of WebDAV or one of HTTP forbids.
-pub async fn permit(asked: &Asked<'_>, changes: &[Change<'_>]) -> Result<(), Refusal> {
+pub async fn permit(asked: &RequestContext<'_>, changes: &[Change<'_>]) -> Result<(), Refusal> {
     let sent = If::of(asked)?;
     asked.node().locks.catch_up().await;
     for change in changes {
@@ -207,13 +206,13 @@ pub async fn permit(asked: &Asked<'_>, changes: &[Change<'_>]) -> Result<(), Ref
 }
 
 /// Refuses what a lock forbids that was taken since the request began.
-pub async fn still(asked: &Asked<'_>, change: &Change<'_>) -> Result<(), Refusal> {
+pub async fn still(asked: &RequestContext<'_>, change: &Change<'_>) -> Result<(), Refusal> {
     asked.node().locks.catch_up().await;
     locks_of(asked, change, &If::of(asked)?).await
 }
 
 /// The conditions of HTTP itself.
-async fn plain_conditions(asked: &Asked<'_>) -> Result<(), Refusal> {
+async fn plain_conditions(asked: &RequestContext<'_>) -> Result<(), Refusal> {
     let headers = &asked.head.headers;
     let names = ["if-match", "if-none-match", "if-unmodified-since"];
     if !names.iter().any(|name| headers.contains_key(*name)) {
@@ -233,7 +232,7 @@ async fn plain_conditions(asked: &Asked<'_>) -> Result<(), Refusal> {
 
 /// Refuses with 423 where a lock forbids the change and its token was not sent by its account. Of the locks that cover
 /// one place together, which are shared then, one is enough.
-async fn locks_of(asked: &Asked<'_>, change: &Change<'_>, sent: &If) -> Result<(), Refusal> {
+async fn locks_of(asked: &RequestContext<'_>, change: &Change<'_>, sent: &If) -> Result<(), Refusal> {
     let parent = change.path.parent().filter(|_| change.name);
     let places = [(Some(change.path), change.below), (parent.as_ref(), false)];
     for (path, below) in places {
@@ -260,7 +259,7 @@ async fn locks_of(asked: &Asked<'_>, change: &Change<'_>, sent: &If) -> Result<(
 
 /// The address of what a lock in the way is on, for who may look there. To others the place that they asked for is named: a
 /// lock below it must not tell a name that no listing shows them.
-pub async fn known_root_of(asked: &Asked<'_>, lock: &Lock, place: &StoragePath, path: &VirtualPath) -> String {
+pub async fn known_root_of(asked: &RequestContext<'_>, lock: &Lock, place: &StoragePath, path: &VirtualPath) -> String {
     let below = lock.place.path.below(&place.path).filter(|rest| !rest.is_empty());
     if let Some(Ok(at)) = below.map(|rest| path.join(rest)) {
         let there = asked.vfs.location(asked.session(), &at, false).await;
@@ -307,7 +306,7 @@ pub async fn forget(locks: &dyn Locks, gone: &Attributes, place: Option<&Storage
 }
 
 /// The same where something of the folder `path`, which lies at `place`, is still there: that stays locked.
-pub async fn forget_missing(asked: &Asked<'_>, path: &VirtualPath, place: Option<&StoragePath>) {
+pub async fn forget_missing(asked: &RequestContext<'_>, path: &VirtualPath, place: Option<&StoragePath>) {
     let Some(place) = place else { return };
     let locks = asked.locks();
     for lock in locks.held(place, true) {

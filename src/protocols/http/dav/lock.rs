@@ -7,12 +7,12 @@ use hyper::body::Incoming;
 
 use super::guard::{self, Change, If};
 use super::xml::Element;
-use super::{Asked, DECLARATION, Depth, Refusal, bad_request, condition, depth, read_xml, xml_answer};
+use super::{DECLARATION, Depth, Refusal, RequestContext, bad_request, condition, depth, read_xml, xml_answer};
 use crate::catalog::limits::LOCK_OWNER_BYTES_MAX;
 use crate::catalog::{Lock, StoragePath};
 use crate::clock::UnixMillis;
 use crate::protocols::held::NotLocked;
-use crate::protocols::http::answer::{self, Answer};
+use crate::protocols::http::answer::{self, Response};
 use crate::protocols::http::limits::{LOCK_SECONDS, LOCK_SECONDS_MAX, XML_BYTES_MAX};
 use crate::vfs::{OpenOptions, VfsError};
 
@@ -113,7 +113,7 @@ fn seconds(headers: &http::HeaderMap) -> u32 {
     text.split(',').find_map(one).unwrap_or(LOCK_SECONDS)
 }
 
-async fn not_locked(asked: &Asked<'_>, place: &StoragePath, error: NotLocked) -> Refusal {
+async fn not_locked(asked: &RequestContext<'_>, place: &StoragePath, error: NotLocked) -> Refusal {
     match error {
         NotLocked::Held(lock) => {
             let root = guard::known_root_of(asked, &lock, place, asked.path()).await;
@@ -134,7 +134,7 @@ async fn not_locked(asked: &Asked<'_>, place: &StoragePath, error: NotLocked) ->
 }
 
 /// LOCK.
-pub async fn lock(asked: &Asked<'_>, body: &mut Incoming) -> Result<Answer, Refusal> {
+pub async fn lock(asked: &RequestContext<'_>, body: &mut Incoming) -> Result<Response, Refusal> {
     let infinite = match depth(&asked.head.headers)? {
         None | Some(Depth::Infinity) => true,
         Some(Depth::Zero) => false,
@@ -199,7 +199,7 @@ pub async fn lock(asked: &Asked<'_>, body: &mut Incoming) -> Result<Answer, Refu
 }
 
 /// An empty file under a name that nothing has (RFC 4918, 7.3).
-async fn make_empty(asked: &Asked<'_>) -> Result<(), VfsError> {
+async fn make_empty(asked: &RequestContext<'_>) -> Result<(), VfsError> {
     let options = OpenOptions {
         write: true,
         create: true,
@@ -210,7 +210,7 @@ async fn make_empty(asked: &Asked<'_>) -> Result<(), VfsError> {
     file.commit().await
 }
 
-fn discovery(asked: &Asked<'_>, place: &StoragePath, lock: &Lock, status: StatusCode) -> Answer {
+fn discovery(asked: &RequestContext<'_>, place: &StoragePath, lock: &Lock, status: StatusCode) -> Response {
     let mut text = format!("{DECLARATION}<D:prop xmlns:D=\"DAV:\"><D:lockdiscovery>");
     let root = guard::root_of(lock, place, asked.path());
     write_active(lock, &root, asked.node().clock.now(), &mut text);
@@ -219,7 +219,7 @@ fn discovery(asked: &Asked<'_>, place: &StoragePath, lock: &Lock, status: Status
 }
 
 /// LOCK without a body: a lock that is held gets a later end.
-async fn renew(asked: &Asked<'_>) -> Result<Answer, Refusal> {
+async fn renew(asked: &RequestContext<'_>) -> Result<Response, Refusal> {
     let sent = If::of(asked)?;
     let tokens: Vec<u128> = sent.tokens().collect();
     if tokens.is_empty() {
@@ -258,7 +258,7 @@ async fn renew(asked: &Asked<'_>) -> Result<Answer, Refusal> {
 }
 
 /// UNLOCK.
-pub async fn unlock(asked: &Asked<'_>) -> Result<Answer, Refusal> {
+pub async fn unlock(asked: &RequestContext<'_>) -> Result<Response, Refusal> {
     let sent = asked
         .head
         .headers

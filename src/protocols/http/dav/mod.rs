@@ -26,14 +26,14 @@ use http::{HeaderMap, Method, Request, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::{Body, Incoming};
 
-use super::answer::{self, Answer};
+use super::answer::{self, Response};
 use super::connection::Connection;
 use super::files::{discard, send};
-use super::kept::Live;
+use super::kept::SessionGuard;
 use super::target::{Target, encode};
 use super::{sign_in, status};
 use crate::path::VirtualPath;
-use crate::protocols::Node;
+use crate::protocols::ServiceContext;
 use crate::protocols::held::Locks;
 use crate::session::Session;
 use crate::vfs::{Attributes, FileType, OpenOptions, Vfs, VfsError};
@@ -43,19 +43,19 @@ pub const PREFIX: &str = "/dav";
 /// What applies to every file and folder.
 const ALLOWED: &str = "OPTIONS, GET, HEAD, PUT, DELETE, MKCOL, COPY, MOVE, PROPFIND, PROPPATCH, LOCK, UNLOCK";
 /// An answer that says no; boxed, as most requests have none.
-type Refusal = Box<Answer>;
+type Refusal = Box<Response>;
 
 /// One request by somebody who is signed in.
-struct Asked<'a> {
+struct RequestContext<'a> {
     connection: &'a Connection,
-    live: Arc<Live>,
+    live: Arc<SessionGuard>,
     vfs: Vfs,
     target: Target,
     head: &'a Parts,
 }
 
-impl Asked<'_> {
-    fn node(&self) -> &Node {
+impl RequestContext<'_> {
+    fn node(&self) -> &ServiceContext {
         &self.connection.service.node
     }
 
@@ -141,7 +141,7 @@ fn condition(status: StatusCode, inner: &str) -> Refusal {
 const DECLARATION: &str = "<?xml version=\"1.0\" encoding=\"utf-8\"?>\n";
 const XML_TYPE: &str = "application/xml; charset=utf-8";
 
-fn xml_answer(status: StatusCode, text: String) -> Answer {
+fn xml_answer(status: StatusCode, text: String) -> Response {
     let mut answer = answer::with(status, answer::whole(text));
     answer::set(&mut answer, header::CONTENT_TYPE, XML_TYPE);
     answer::set(&mut answer, header::CACHE_CONTROL, "no-store");
@@ -149,7 +149,7 @@ fn xml_answer(status: StatusCode, text: String) -> Answer {
 }
 
 /// The answer to OPTIONS anywhere: clients ask the top before they sign in, to learn whether this is WebDAV at all.
-pub fn options() -> Answer {
+pub fn options() -> Response {
     let mut answer = answer::empty(StatusCode::OK);
     answer::set(&mut answer, header::ALLOW, ALLOWED);
     answer::set(&mut answer, header::HeaderName::from_static("dav"), "1, 2, 3");
@@ -159,7 +159,7 @@ pub fn options() -> Answer {
 }
 
 /// Answers PROPFIND of the top of the host, above [`PREFIX`].
-pub async fn top(connection: &Connection, request: Request<Incoming>) -> Answer {
+pub async fn top(connection: &Connection, request: Request<Incoming>) -> Response {
     let (head, mut body) = request.into_parts();
     let now = connection.service.node.clock.now();
     let told = propfind::top(&head, &mut body, now).await;
@@ -167,7 +167,7 @@ pub async fn top(connection: &Connection, request: Request<Incoming>) -> Answer 
 }
 
 /// Answers one request.
-pub async fn answer(connection: &Arc<Connection>, request: Request<Incoming>) -> Answer {
+pub async fn answer(connection: &Arc<Connection>, request: Request<Incoming>) -> Response {
     let (head, mut body) = request.into_parts();
     let waits = head.headers.contains_key(header::EXPECT);
     let answer = answer_head(connection, &head, &mut body).await;
@@ -177,7 +177,7 @@ pub async fn answer(connection: &Arc<Connection>, request: Request<Incoming>) ->
     answer
 }
 
-async fn answer_head(connection: &Arc<Connection>, head: &Parts, body: &mut Incoming) -> Answer {
+async fn answer_head(connection: &Arc<Connection>, head: &Parts, body: &mut Incoming) -> Response {
     if head.method == Method::OPTIONS {
         return options();
     }
@@ -190,7 +190,7 @@ async fn answer_head(connection: &Arc<Connection>, head: &Parts, body: &mut Inco
         Ok(target) => target,
         Err(bad) => return *bad_request(&bad.to_string()),
     };
-    let asked = Asked {
+    let asked = RequestContext {
         connection,
         live,
         vfs: connection.vfs.speaking("webdav"),
@@ -213,7 +213,7 @@ async fn answer_head(connection: &Arc<Connection>, head: &Parts, body: &mut Inco
     done.unwrap_or_else(|refused| *refused)
 }
 
-async fn get(asked: &Asked<'_>) -> Result<Answer, Refusal> {
+async fn get(asked: &RequestContext<'_>) -> Result<Response, Refusal> {
     let refused = |error| asked.refusal(&error);
     let attributes = asked.attributes(asked.path()).await.map_err(refused)?;
     if attributes.file_type == FileType::Folder {

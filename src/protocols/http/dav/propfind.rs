@@ -17,13 +17,14 @@ use hyper::body::{Frame, Incoming};
 use super::properties::{self, LIVE, QUOTA, Subject};
 use super::xml::{self, DAV, Element, QName};
 use super::{
-    Asked, DECLARATION, Depth, Refusal, XML_TYPE, bad_request, condition, depth, guard, href, read_xml, xml_answer,
+    DECLARATION, Depth, Refusal, RequestContext, XML_TYPE, bad_request, condition, depth, guard, href, read_xml,
+    xml_answer,
 };
 use crate::catalog::{Lock, StoragePath};
 use crate::clock::{Clock, UnixMillis};
 use crate::path::VirtualPath;
-use crate::protocols::http::answer::{self, Answer};
-use crate::protocols::http::kept::Live;
+use crate::protocols::http::answer::{self, Response};
+use crate::protocols::http::kept::SessionGuard;
 use crate::protocols::http::limits::{
     ENTRIES_PER_STEP, LOCKS_TOLD_MAX, NOTES_PER_STEP, PROPERTIES_MAX, TRANSFER_BYTES, XML_BYTES_MAX,
 };
@@ -100,7 +101,7 @@ impl Wanted {
 /// What is needed to tell of one entry after the other.
 struct Teller {
     vfs: Vfs,
-    live: Arc<Live>,
+    live: Arc<SessionGuard>,
     clock: Clock,
     wanted: Wanted,
     folder: VirtualPath,
@@ -158,7 +159,7 @@ impl Locks {
 }
 
 /// PROPFIND.
-pub async fn answer(asked: &Asked<'_>, body: &mut Incoming) -> Result<Answer, Refusal> {
+pub async fn answer(asked: &RequestContext<'_>, body: &mut Incoming) -> Result<Response, Refusal> {
     let depth = depth(&asked.head.headers)?.unwrap_or(Depth::Infinity);
     let body = read_xml(body, XML_BYTES_MAX).await?;
     let wanted = Wanted::of(body.as_ref())?;
@@ -215,7 +216,7 @@ const END: &str = "</D:multistatus>\n";
 
 /// PROPFIND of the top of the host, which is a folder that holds WebDAV's own: Windows looks at all that is above what it
 /// was told to open, and finds no drive where that is none. It tells everybody no more than OPTIONS does.
-pub async fn top(head: &Parts, body: &mut Incoming, now: UnixMillis) -> Result<Answer, Refusal> {
+pub async fn top(head: &Parts, body: &mut Incoming, now: UnixMillis) -> Result<Response, Refusal> {
     let depth = depth(&head.headers)?.unwrap_or(Depth::Infinity);
     let body = read_xml(body, XML_BYTES_MAX).await?;
     let wanted = Wanted::of(body.as_ref())?;

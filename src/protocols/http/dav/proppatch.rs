@@ -10,9 +10,9 @@ use hyper::body::Incoming;
 use super::guard::{self, Change};
 use super::properties::{self, LIVE, QUOTA, WINDOWS};
 use super::xml::{self, DAV, Element, QName};
-use super::{Asked, DECLARATION, Refusal, bad_request, href, read_xml, status_of, xml_answer};
+use super::{DECLARATION, Refusal, RequestContext, bad_request, href, read_xml, status_of, xml_answer};
 use crate::clock::UnixMillis;
-use crate::protocols::http::answer::Answer;
+use crate::protocols::http::answer::Response;
 use crate::protocols::http::conditions::parse_date;
 use crate::protocols::http::limits::{PROPERTIES_MAX, XML_CHANGE_BYTES_MAX};
 use crate::vfs::{AttributeChange, FileType, VfsError};
@@ -113,7 +113,7 @@ fn changed(mut set: Vec<Element>, all: &[Instruction]) -> Vec<Element> {
 }
 
 /// PROPPATCH.
-pub async fn answer(asked: &Asked<'_>, body: &mut Incoming) -> Result<Answer, Refusal> {
+pub async fn answer(asked: &RequestContext<'_>, body: &mut Incoming) -> Result<Response, Refusal> {
     let body = read_xml(body, XML_CHANGE_BYTES_MAX).await?;
     let body = body.ok_or_else(|| bad_request("the body must be `DAV:propertyupdate`"))?;
     let all: Arc<[Instruction]> = instructions(&body)?.into();
@@ -147,7 +147,7 @@ pub async fn answer(asked: &Asked<'_>, body: &mut Incoming) -> Result<Answer, Re
     Ok(told(&href(asked.path(), folder), &all, &plan.failed, whole.as_ref()))
 }
 
-async fn carry_out(asked: &Asked<'_>, plan: &Plan, all: &Arc<[Instruction]>) -> Result<(), VfsError> {
+async fn carry_out(asked: &RequestContext<'_>, plan: &Plan, all: &Arc<[Instruction]>) -> Result<(), VfsError> {
     let times = plan.modified.map(|modified| (modified, modified));
     if plan.sets {
         let instructions = all.clone();
@@ -176,7 +176,7 @@ fn told(
     all: &[Instruction],
     failed: &[Option<StatusCode>],
     whole: Option<&(StatusCode, String)>,
-) -> Answer {
+) -> Response {
     let any = failed.iter().any(Option::is_some);
     let mut text = format!("{DECLARATION}<D:multistatus xmlns:D=\"DAV:\"><D:response><D:href>{address}</D:href>");
     let status_of = |own: &Option<StatusCode>| match (own, any) {

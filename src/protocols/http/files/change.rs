@@ -5,14 +5,13 @@ use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use serde_json::Value;
 
-use super::{Asked, Refusal, bad_request, bad_target, entry, href};
+use super::{Refusal, RequestContext, bad_request, bad_target, entry, href};
 use crate::clock::UnixMillis;
 use crate::path::VirtualPath;
-use crate::protocols::http::answer::{self, Answer};
-use crate::protocols::http::conditions;
+use crate::protocols::http::answer::{self, Response};
 use crate::protocols::http::limits::JSON_BYTES_MAX;
-use crate::protocols::http::status;
 use crate::protocols::http::target::BadTarget;
+use crate::protocols::http::{conditions, status};
 use crate::protocols::tree::{Failure, Walker};
 use crate::vfs::{AttributeChange, FileType, VfsError};
 
@@ -33,7 +32,7 @@ enum AttributeBodyError {
     UnknownField(String),
 }
 
-impl<'a> Asked<'a> {
+impl<'a> RequestContext<'a> {
     fn walker(&'a self) -> Walker<'a> {
         Walker {
             vfs: self.vfs(),
@@ -60,7 +59,7 @@ impl<'a> Asked<'a> {
 }
 
 /// A condition does not hold of what is there, or of nothing.
-pub(super) fn stale(there: bool) -> Answer {
+pub(super) fn stale(there: bool) -> Response {
     let detail = match there {
         true => "what is there is not what the condition names; read it again",
         false => "nothing is there, and the condition names something",
@@ -69,7 +68,7 @@ pub(super) fn stale(there: bool) -> Answer {
 }
 
 /// DELETE.
-pub(super) async fn delete(asked: &Asked<'_>, head: &http::request::Parts) -> Result<Answer, Refusal> {
+pub(super) async fn delete(asked: &RequestContext<'_>, head: &http::request::Parts) -> Result<Response, Refusal> {
     asked.only(&["recursive"])?;
     if asked.path().is_root() {
         // All that an account has must not go by one path too short.
@@ -92,7 +91,7 @@ pub(super) async fn delete(asked: &Asked<'_>, head: &http::request::Parts) -> Re
 }
 
 /// POST: one of `mkdir`, `move-to` and `copy-to`.
-pub(super) async fn post(asked: &Asked<'_>, head: &http::request::Parts) -> Result<Answer, Refusal> {
+pub(super) async fn post(asked: &RequestContext<'_>, head: &http::request::Parts) -> Result<Response, Refusal> {
     asked.only(&["mkdir", "move-to", "copy-to", "overwrite"])?;
     let (moves, copies) = (asked.query.get("move-to"), asked.query.get("copy-to"));
     match (asked.query.is_set("mkdir"), moves, copies) {
@@ -113,13 +112,13 @@ pub(super) async fn post(asked: &Asked<'_>, head: &http::request::Parts) -> Resu
     }
 }
 
-fn created(path: &VirtualPath, folder: bool) -> Answer {
+fn created(path: &VirtualPath, folder: bool) -> Response {
     let mut answer = answer::empty(StatusCode::CREATED);
     answer::set(&mut answer, header::LOCATION, &href(path, folder));
     answer
 }
 
-async fn relocate(asked: &Asked<'_>, to: &[u8], moves: bool) -> Result<Answer, Refusal> {
+async fn relocate(asked: &RequestContext<'_>, to: &[u8], moves: bool) -> Result<Response, Refusal> {
     if to.first() != Some(&b'/') {
         return Err(bad_request("the place to go to must be a path that begins with `/`"));
     }
@@ -143,7 +142,7 @@ async fn relocate(asked: &Asked<'_>, to: &[u8], moves: bool) -> Result<Answer, R
 }
 
 /// PATCH: `{"modified": "2026-11-24T12:00:00Z", "mode": "0644"}`.
-pub(super) async fn patch(asked: &Asked<'_>, body: &mut Incoming) -> Result<Answer, Refusal> {
+pub(super) async fn patch(asked: &RequestContext<'_>, body: &mut Incoming) -> Result<Response, Refusal> {
     asked.only(&[])?;
     let body = Limited::new(body, JSON_BYTES_MAX).collect().await;
     let body = body.map_err(|_| bad_request("the body could not be read, or is too long"))?;

@@ -12,10 +12,10 @@ use hyper::body::Frame;
 use serde_json::json;
 
 use super::ahead::Part;
-use super::{Asked, Refusal, bad_request, entry, href};
+use super::{Refusal, RequestContext, bad_request, entry, href};
 use crate::path::VirtualPath;
-use crate::protocols::http::answer::{self, Answer};
-use crate::protocols::http::kept::Live;
+use crate::protocols::http::answer::{self, Response};
+use crate::protocols::http::kept::SessionGuard;
 use crate::protocols::http::limits::{AHEAD_ENTRIES, ENTRIES_PER_STEP, PAGE_ENTRIES, PAGE_ENTRIES_MAX, TRANSFER_BYTES};
 use crate::protocols::http::target::encode;
 use crate::vfs::{Attributes, Entry, Listing, VfsError};
@@ -25,10 +25,10 @@ const LINES: &str = "application/x-ndjson";
 
 /// GET of a folder, which had these attributes a moment ago.
 pub(super) async fn folder(
-    asked: &Asked<'_>,
+    asked: &RequestContext<'_>,
     head: &http::request::Parts,
     attributes: &Attributes,
-) -> Result<Answer, Refusal> {
+) -> Result<Response, Refusal> {
     let accepts = head.headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
     let in_lines = accepts.is_some_and(|accept| accept.contains(LINES));
     if head.method == Method::HEAD {
@@ -72,7 +72,7 @@ pub(super) async fn folder(
 }
 
 /// How many entries a page has.
-fn page_limit(asked: &Asked<'_>) -> Result<usize, Refusal> {
+fn page_limit(asked: &RequestContext<'_>) -> Result<usize, Refusal> {
     let Some(text) = asked.query.get("limit") else {
         return Ok(PAGE_ENTRIES);
     };
@@ -146,7 +146,7 @@ impl Ord for ByName {
     }
 }
 
-fn shown(asked: &Asked<'_>, page: Page, limit: usize) -> Answer {
+fn shown(asked: &RequestContext<'_>, page: Page, limit: usize) -> Response {
     let path = href(asked.path(), true);
     let last = page.entries.last().filter(|_| page.more);
     let next = last.map(|last| format!("{path}?limit={limit}&after={}", parameter(&last.name)));
@@ -219,7 +219,7 @@ fn line(folder: &VirtualPath, one: &Entry) -> Option<serde_json::Value> {
 }
 
 /// All entries in the order of the storage, a line of JSON each. A failure in the middle breaks the answer.
-fn streamed(listing: Listing, live: Arc<Live>, folder: VirtualPath) -> Answer {
+fn streamed(listing: Listing, live: Arc<SessionGuard>, folder: VirtualPath) -> Response {
     let steps = stream::unfold(Some((listing, live, folder)), async |state| {
         let (mut listing, live, folder) = state?;
         match listing.next(ENTRIES_PER_STEP).await {

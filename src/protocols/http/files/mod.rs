@@ -37,9 +37,9 @@ pub(super) use ahead::{Ahead, Part};
 pub(super) use read::send;
 pub(super) use write::{hold_to, take};
 
-use super::answer::{self, Answer};
+use super::answer::{self, Response};
 use super::connection::Connection;
-use super::kept::Live;
+use super::kept::SessionGuard;
 use super::limits::{DISCARD_BYTES_MAX, DISCARD_WAIT};
 use super::target::{BadTarget, Query, Target, encode};
 use super::{status, web_session};
@@ -51,7 +51,7 @@ use crate::vfs::{Attributes, FileType, Vfs, VfsError};
 pub const PREFIX: &str = "/api/files/v1";
 const TREE: &str = "/tree";
 /// An answer that says no; boxed, as most requests have none.
-type Refusal = Box<Answer>;
+type Refusal = Box<Response>;
 
 /// What applies to every file and folder.
 const ALLOWED: &str = "GET, HEAD, PUT, POST, PATCH, DELETE, OPTIONS";
@@ -98,14 +98,14 @@ impl Place {
 }
 
 /// One request by somebody who is signed in.
-struct Asked<'a> {
+struct RequestContext<'a> {
     connection: &'a Connection,
-    live: Arc<Live>,
+    live: Arc<SessionGuard>,
     target: Target,
     query: Query,
 }
 
-impl Asked<'_> {
+impl RequestContext<'_> {
     fn vfs(&self) -> &Vfs {
         &self.connection.vfs
     }
@@ -154,7 +154,7 @@ fn bad_target(bad: &BadTarget) -> Refusal {
 }
 
 /// Answers one request.
-pub async fn answer(connection: &Arc<Connection>, request: Request<Incoming>) -> Answer {
+pub async fn answer(connection: &Arc<Connection>, request: Request<Incoming>) -> Response {
     let (head, mut body) = request.into_parts();
     let waits = head.headers.contains_key(http::header::EXPECT);
     let answer = answer_head(connection, &head, &mut body).await;
@@ -165,7 +165,7 @@ pub async fn answer(connection: &Arc<Connection>, request: Request<Incoming>) ->
 }
 
 /// All but reading lies in boxes, as other faces do.
-async fn answer_head(connection: &Arc<Connection>, head: &http::request::Parts, body: &mut Incoming) -> Answer {
+async fn answer_head(connection: &Arc<Connection>, head: &http::request::Parts, body: &mut Incoming) -> Response {
     let Some((at, place)) = Place::of(head.uri.path()) else {
         return answer::problem(
             StatusCode::NOT_FOUND,
@@ -197,7 +197,7 @@ async fn answer_head(connection: &Arc<Connection>, head: &http::request::Parts, 
         (Ok(target), Ok(query)) => (target, query),
         (Err(bad), _) | (_, Err(bad)) => return *bad_target(&bad),
     };
-    let asked = Asked {
+    let asked = RequestContext {
         connection,
         live,
         target,

@@ -8,7 +8,7 @@ use http::{Method, StatusCode, header};
 use serde_json::{Map, Value, json};
 
 use crate::openapi::{Doc, Document, fields, list, named, of_type, problem};
-use crate::protocols::http::answer::{self, Answer};
+use crate::protocols::http::answer::{self, Response};
 use crate::protocols::http::limits::{ARCHIVE_PATHS_MAX, PAGE_ENTRIES, PAGE_ENTRIES_MAX};
 
 /// Where the document is.
@@ -28,7 +28,7 @@ const ABOUT: &str = "The files of an account, on every node. Refusals are proble
     the topmost folder is meant.";
 
 /// GET.
-pub(super) fn answer(method: &Method) -> Answer {
+pub(super) fn answer(method: &Method) -> Response {
     static TEXT: OnceLock<String> = OnceLock::new();
     let text = TEXT.get_or_init(|| document().to_string()).as_str();
     let body = match *method {

@@ -12,10 +12,10 @@ use hyper::body::Frame;
 use serde_json::json;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use super::{Asked, Refusal, bad_request, entry, list};
-use crate::protocols::http::answer::{self, Answer, Body};
+use super::{Refusal, RequestContext, bad_request, entry, list};
+use crate::protocols::http::answer::{self, Body, Response};
 use crate::protocols::http::conditions::{self, Current, Ranges, Verdict};
-use crate::protocols::http::kept::Live;
+use crate::protocols::http::kept::SessionGuard;
 use crate::protocols::http::limits::{
     AT_ONCE_BYTES, CHECKSUM_BYTES_MAX, READS_AHEAD, READS_AHEAD_OF_ALL, TRANSFER_BYTES,
 };
@@ -23,7 +23,7 @@ use crate::vfs::{Attributes, FileType, Hash, Hashing, OpenFile, VfsError};
 use crate::x509::hex;
 
 /// GET and HEAD.
-pub(super) async fn get(asked: &Asked<'_>, head: &http::request::Parts) -> Result<Answer, Refusal> {
+pub(super) async fn get(asked: &RequestContext<'_>, head: &http::request::Parts) -> Result<Response, Refusal> {
     asked.only(&["stat", "checksum", "limit", "after"])?;
     let about = asked.query.is_set("stat") || asked.query.get("checksum").is_some();
     // Most requests are for a file: it is opened without looking at it twice.
@@ -49,7 +49,7 @@ pub(super) async fn get(asked: &Asked<'_>, head: &http::request::Parts) -> Resul
     })
 }
 
-async fn stat(asked: &Asked<'_>, attributes: &Attributes) -> Result<Answer, Refusal> {
+async fn stat(asked: &RequestContext<'_>, attributes: &Attributes) -> Result<Response, Refusal> {
     let name = asked.path().file_name().unwrap_or_default();
     let mut shown = entry(asked.path(), name, attributes);
     if let Some(word) = asked.query.get("checksum") {
@@ -76,7 +76,7 @@ async fn stat(asked: &Asked<'_>, attributes: &Attributes) -> Result<Answer, Refu
 }
 
 /// A file's bytes; `None`: it is a folder.
-async fn content(asked: &Asked<'_>, head: &http::request::Parts) -> Result<Option<Answer>, VfsError> {
+async fn content(asked: &RequestContext<'_>, head: &http::request::Parts) -> Result<Option<Response>, VfsError> {
     let opened = asked.vfs().open_unless_folder(asked.session(), asked.path()).await?;
     let Some(file) = opened else {
         return Ok(None);
@@ -90,11 +90,11 @@ async fn content(asked: &Asked<'_>, head: &http::request::Parts) -> Result<Optio
 /// is an attachment without a type, and where it is opened all the same it is in a sandbox.
 pub fn send(
     file: OpenFile,
-    live: Arc<Live>,
+    live: Arc<SessionGuard>,
     name: &[u8],
     attributes: &Attributes,
     head: &http::request::Parts,
-) -> Answer {
+) -> Response {
     let etag = conditions::etag(attributes);
     let current = Current {
         etag: &etag,
@@ -147,8 +147,8 @@ pub(super) fn disposition(name: &[u8]) -> String {
 
 const OCTETS: &str = "application/octet-stream";
 
-fn pieces(file: OpenFile, live: Arc<Live>, size: u64, ranges: Ranges, head: &http::request::Parts) -> Answer {
-    let length = |answer: &mut Answer, length: u64| {
+fn pieces(file: OpenFile, live: Arc<SessionGuard>, size: u64, ranges: Ranges, head: &http::request::Parts) -> Response {
+    let length = |answer: &mut Response, length: u64| {
         answer.headers_mut().insert(header::CONTENT_LENGTH, length.into());
     };
     match ranges {
@@ -190,7 +190,7 @@ fn pieces(file: OpenFile, live: Arc<Live>, size: u64, ranges: Ranges, head: &htt
 }
 
 /// Several ranges as `multipart/byteranges` (RFC 9110, 14.6).
-fn several(file: Arc<OpenFile>, live: &Arc<Live>, size: u64, list: &[(u64, u64)]) -> Answer {
+fn several(file: Arc<OpenFile>, live: &Arc<SessionGuard>, size: u64, list: &[(u64, u64)]) -> Response {
     let mut random = [0; 16];
     if aws_lc_rs::rand::fill(&mut random).is_err() {
         return answer::problem(
@@ -227,7 +227,7 @@ fn several(file: Arc<OpenFile>, live: &Arc<Live>, size: u64, list: &[(u64, u64)]
 
 /// All bytes of a file. By HTTP/1 those of a small one are read at once and go out with the head of the answer, and
 /// nothing stays open for them. A peer of HTTP/2 may ask for many and take none: there they are read when it takes them.
-fn all(file: OpenFile, live: Arc<Live>, size: u64, version: Version) -> Body {
+fn all(file: OpenFile, live: Arc<SessionGuard>, size: u64, version: Version) -> Body {
     let small = usize::try_from(size).ok().filter(|size| *size <= AT_ONCE_BYTES);
     let small = small.filter(|_| version < Version::HTTP_2);
     let Some(read) = small.and_then(|size| file.read_now(0, size)) else {
@@ -243,7 +243,7 @@ fn all(file: OpenFile, live: Arc<Live>, size: u64, version: Version) -> Body {
 
 /// `length` bytes from `first`, which the file had a moment ago. If it was cut since, the answer breaks: what was
 /// promised cannot be sent.
-pub fn bytes(file: Arc<OpenFile>, live: Arc<Live>, first: u64, length: u64) -> Body {
+pub fn bytes(file: Arc<OpenFile>, live: Arc<SessionGuard>, first: u64, length: u64) -> Body {
     let stream = chunks(file, first, length).map(move |chunk| {
         // The session lives as long as its answers.
         let _live = &live;

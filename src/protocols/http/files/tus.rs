@@ -23,15 +23,14 @@ use hyper::body::{Body, Incoming};
 use super::write::Upload;
 use super::{PREFIX, Refusal, bad_request, bad_target, href};
 use crate::path::VirtualPath;
-use crate::protocols::http::answer::{self, Answer};
-use crate::protocols::http::conditions;
+use crate::protocols::http::answer::{self, Response};
 use crate::protocols::http::connection::Connection;
-use crate::protocols::http::kept::Live;
+use crate::protocols::http::kept::SessionGuard;
 use crate::protocols::http::limits::{NOTE_BYTES_MAX, UPLOAD_KEPT};
 use crate::protocols::http::target::BadTarget;
-use crate::protocols::http::{status, web_session};
+use crate::protocols::http::{conditions, status, web_session};
 use crate::session::Session;
-use crate::vfs::{Hash, NewUpload, RunningHash, StepUpload, UploadState, Vfs, VfsError};
+use crate::vfs::{Hash, NewUpload, ResumableUpload, RunningHash, UploadState, Vfs, VfsError};
 
 /// Where uploads are.
 pub(super) const PLACE: &str = "/uploads";
@@ -41,13 +40,13 @@ const ON_ALL: &str = "OPTIONS, POST";
 const ON_ONE: &str = "OPTIONS, HEAD, PATCH, DELETE";
 
 /// One request by somebody who is signed in.
-struct Asked<'a> {
+struct RequestContext<'a> {
     connection: &'a Connection,
-    live: Arc<Live>,
+    live: Arc<SessionGuard>,
     head: &'a http::request::Parts,
 }
 
-impl Asked<'_> {
+impl RequestContext<'_> {
     fn vfs(&self) -> &Vfs {
         &self.connection.vfs
     }
@@ -87,7 +86,7 @@ pub(super) async fn answer(
     head: &http::request::Parts,
     body: &mut Incoming,
     place: &str,
-) -> Answer {
+) -> Response {
     // Some clients cannot send all methods.
     let named = head.headers.get("x-http-method-override").map(|name| name.as_bytes());
     let method = match named.and_then(|name| Method::from_bytes(name).ok()) {
@@ -109,7 +108,7 @@ pub(super) async fn answer(
         match web_session::session(connection, head).await {
             Err(refused) => refused.to(head),
             Ok(live) => {
-                let asked = Asked { connection, live, head };
+                let asked = RequestContext { connection, live, head };
                 let done = ask(&asked, &method, place, body).await;
                 done.unwrap_or_else(|refused| *refused)
             }
@@ -119,11 +118,11 @@ pub(super) async fn answer(
     answer
 }
 
-fn put(answer: &mut Answer, name: &'static str, value: &str) {
+fn put(answer: &mut Response, name: &'static str, value: &str) {
     answer::set(answer, header::HeaderName::from_static(name), value);
 }
 
-fn options(connection: &Connection, place: &str) -> Answer {
+fn options(connection: &Connection, place: &str) -> Response {
     let mut answer = answer::empty(StatusCode::NO_CONTENT);
     let allowed = if place.is_empty() { ON_ALL } else { ON_ONE };
     answer::set(&mut answer, header::ALLOW, allowed);
@@ -138,7 +137,12 @@ fn options(connection: &Connection, place: &str) -> Answer {
     answer
 }
 
-async fn ask(asked: &Asked<'_>, method: &Method, place: &str, body: &mut Incoming) -> Result<Answer, Refusal> {
+async fn ask(
+    asked: &RequestContext<'_>,
+    method: &Method,
+    place: &str,
+    body: &mut Incoming,
+) -> Result<Response, Refusal> {
     if matches!(place, "" | "/") {
         return match *method {
             Method::POST => create(asked, body).await,
@@ -201,7 +205,7 @@ fn metadata(headers: &HeaderMap) -> Result<Metadata, Refusal> {
 }
 
 /// POST.
-async fn create(asked: &Asked<'_>, body: &mut Incoming) -> Result<Answer, Refusal> {
+async fn create(asked: &RequestContext<'_>, body: &mut Incoming) -> Result<Response, Refusal> {
     let length = asked.number("upload-length")?;
     let deferred = asked.head.headers.get("upload-defer-length");
     match (length, deferred) {
@@ -250,7 +254,7 @@ async fn create(asked: &Asked<'_>, body: &mut Incoming) -> Result<Answer, Refusa
     Ok(answer)
 }
 
-fn expires(answer: &mut Answer, now: i64, keep: std::time::Duration) {
+fn expires(answer: &mut Response, now: i64, keep: std::time::Duration) {
     let at = now.saturating_add(i64::try_from(keep.as_millis()).unwrap_or(i64::MAX));
     put(
         answer,
@@ -260,7 +264,7 @@ fn expires(answer: &mut Answer, now: i64, keep: std::time::Duration) {
 }
 
 /// Refuses a length above the service's own limit.
-fn fits(asked: &Asked<'_>, length: Option<u64>) -> Result<(), Refusal> {
+fn fits(asked: &RequestContext<'_>, length: Option<u64>) -> Result<(), Refusal> {
     match (length, asked.bytes_max()) {
         (Some(length), Some(max)) if length > max => Err(too_large(&format!(
             "the upload has more than the {max} bytes that this service takes"
@@ -281,7 +285,7 @@ fn locked() -> Refusal {
 }
 
 /// HEAD. An upload whose last byte came and which nobody published is published now.
-async fn look(asked: &Asked<'_>, id: u128) -> Result<Answer, Refusal> {
+async fn look(asked: &RequestContext<'_>, id: u128) -> Result<Response, Refusal> {
     let _working = asked.connection.work();
     let state = asked.vfs().steps(asked.session(), id).await;
     let state = state.map_err(|error| asked.refusal(&error))?.ok_or_else(locked)?;
@@ -301,13 +305,13 @@ async fn look(asked: &Asked<'_>, id: u128) -> Result<Answer, Refusal> {
     Ok(answer)
 }
 
-fn stands(answer: &mut Answer, state: &UploadState) {
+fn stands(answer: &mut Response, state: &UploadState) {
     put(answer, "upload-offset", &state.offset.to_string());
     put(answer, "upload-expires", &conditions::show_date(state.expires_at));
 }
 
 /// DELETE.
-async fn end(asked: &Asked<'_>, id: u128) -> Result<Answer, Refusal> {
+async fn end(asked: &RequestContext<'_>, id: u128) -> Result<Response, Refusal> {
     match asked.vfs().end_steps(asked.session(), id).await {
         Ok(true) => Ok(answer::empty(StatusCode::NO_CONTENT)),
         Ok(false) => Err(locked()),
@@ -316,7 +320,7 @@ async fn end(asked: &Asked<'_>, id: u128) -> Result<Answer, Refusal> {
 }
 
 /// PATCH.
-async fn patch(asked: &Asked<'_>, id: u128, body: &mut Incoming) -> Result<Answer, Refusal> {
+async fn patch(asked: &RequestContext<'_>, id: u128, body: &mut Incoming) -> Result<Response, Refusal> {
     if asked
         .head
         .headers
@@ -365,7 +369,12 @@ enum Came {
 }
 
 /// Takes the body into the upload and puts it on stable storage; with the last byte the file is published.
-async fn take(asked: &Asked<'_>, id: u128, offset: Option<u64>, body: &mut Incoming) -> Result<Answer, Refusal> {
+async fn take(
+    asked: &RequestContext<'_>,
+    id: u128,
+    offset: Option<u64>,
+    body: &mut Incoming,
+) -> Result<Response, Refusal> {
     let refused = |error: VfsError| asked.refusal(&error);
     let promised = promised(&asked.head.headers)?;
     let said = if offset.is_some() {
@@ -420,14 +429,14 @@ async fn take(asked: &Asked<'_>, id: u128, offset: Option<u64>, body: &mut Incom
 }
 
 /// 460 of the checksum extension.
-fn differs() -> Answer {
+fn differs() -> Response {
     let detail = "the bytes do not have the checksum that was sent with them; none of them was taken";
     let mut answer = answer::problem(StatusCode::BAD_REQUEST, "checksum", detail);
     *answer.status_mut() = StatusCode::from_u16(460).unwrap_or(StatusCode::BAD_REQUEST);
     answer
 }
 
-async fn finish(asked: &Asked<'_>, upload: StepUpload) -> Result<Answer, Refusal> {
+async fn finish(asked: &RequestContext<'_>, upload: ResumableUpload) -> Result<Response, Refusal> {
     let mut answer = answer::empty(StatusCode::NO_CONTENT);
     let size = upload
         .file()
@@ -449,8 +458,8 @@ async fn finish(asked: &Asked<'_>, upload: StepUpload) -> Result<Answer, Refusal
 
 /// Writes the body behind what is there. What came of one that breaks off stays.
 async fn receive(
-    asked: &Asked<'_>,
-    upload: &StepUpload,
+    asked: &RequestContext<'_>,
+    upload: &ResumableUpload,
     mut promised: Option<(RunningHash, Vec<u8>)>,
     room: Option<u64>,
     body: &mut Incoming,

@@ -14,12 +14,11 @@ use hyper::body::{Body, Incoming};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::change::stale;
-use super::{Asked, Refusal, bad_request, href};
-use crate::protocols::http::answer::{self, Answer};
-use crate::protocols::http::conditions;
+use super::{Refusal, RequestContext, bad_request, href};
+use crate::protocols::http::answer::{self, Response};
 use crate::protocols::http::connection::Connection;
 use crate::protocols::http::limits::{TRANSFER_BYTES, WRITES_BEHIND_MAX, WRITES_BEHIND_OF_ALL};
-use crate::protocols::http::status;
+use crate::protocols::http::{conditions, status};
 use crate::session::Session;
 use crate::vfs::{AttributeChange, Hash, OpenFile, OpenOptions, RunningHash, VfsError};
 
@@ -39,7 +38,7 @@ impl From<VfsError> for Stop {
 
 impl Stop {
     /// As an answer.
-    pub fn answer(&self, session: &Session) -> Answer {
+    pub fn answer(&self, session: &Session) -> Response {
         match self {
             Self::Storage(error) => status::refusal(error, session),
             Self::Body(status, word, detail) => answer::problem(*status, word, detail),
@@ -49,10 +48,10 @@ impl Stop {
 
 /// PUT.
 pub(super) async fn put(
-    asked: &Asked<'_>,
+    asked: &RequestContext<'_>,
     head: &http::request::Parts,
     body: &mut Incoming,
-) -> Result<Answer, Refusal> {
+) -> Result<Response, Refusal> {
     asked.only(&[])?;
     if asked.target.as_folder {
         return Err(bad_request("the path names a folder; make one by POST with `?mkdir`"));
@@ -110,7 +109,7 @@ pub fn hold_to(file: &OpenFile, head: &http::request::Parts) -> Result<(), VfsEr
         return Ok(());
     }
     let (method, headers) = (head.method.clone(), head.headers.clone());
-    file.only_where(Box::new(move |there| conditions::hold(&method, &headers, there)))
+    file.set_precondition(Box::new(move |there| conditions::hold(&method, &headers, there)))
 }
 
 /// A checksum that the client sent with the body (RFC 9530): the hash and what it must be.

@@ -34,13 +34,13 @@ use zeroize::Zeroizing;
 
 use super::{end_session, new_token, openapi, status};
 use crate::auth::own::fingerprint_of;
-use crate::auth::{NewKey, NotChanged, NotOwn};
+use crate::auth::{NewKey, NotChanged, SelfServiceError};
 use crate::catalog::{Account, AccountToken, AuthorizedKey, Object, TokenRights};
 use crate::clock::UnixMillis;
 use crate::ids::SessionId;
-use crate::protocols::http::answer::{self, Answer};
+use crate::protocols::http::answer::{self, Response};
 use crate::protocols::http::connection::Connection;
-use crate::protocols::http::kept::Live;
+use crate::protocols::http::kept::SessionGuard;
 use crate::protocols::http::limits::JSON_BYTES_MAX;
 use crate::protocols::http::sign_in::{self, NoSession};
 use crate::protocols::http::target::decode;
@@ -50,7 +50,7 @@ use crate::protocols::own_sessions::OwnSession;
 /// Where the API is.
 pub const PREFIX: &str = "/api/account/v1";
 
-type Refusal = Box<Answer>;
+type Refusal = Box<Response>;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -79,7 +79,7 @@ struct PasswordWish {
 }
 
 /// Answers one request.
-pub async fn answer(connection: &Arc<Connection>, request: Request<Incoming>) -> Answer {
+pub async fn answer(connection: &Arc<Connection>, request: Request<Incoming>) -> Response {
     let (head, mut body) = request.into_parts();
     let done = route(connection, &head, &mut body).await;
     let answer = done.unwrap_or_else(|refused| *refused);
@@ -92,7 +92,7 @@ pub async fn answer(connection: &Arc<Connection>, request: Request<Incoming>) ->
     }
 }
 
-async fn route(connection: &Connection, head: &Parts, body: &mut Incoming) -> Result<Answer, Refusal> {
+async fn route(connection: &Connection, head: &Parts, body: &mut Incoming) -> Result<Response, Refusal> {
     let place = head.uri.path().strip_prefix(PREFIX).unwrap_or_default();
     let mut parts = place.trim_start_matches('/').splitn(2, '/');
     let (noun, one) = (parts.next().unwrap_or_default(), parts.next());
@@ -150,7 +150,7 @@ async fn route(connection: &Connection, head: &Parts, body: &mut Incoming) -> Re
     }
 }
 
-async fn session(connection: &Connection, head: &Parts) -> Result<Arc<Live>, Refusal> {
+async fn session(connection: &Connection, head: &Parts) -> Result<Arc<SessionGuard>, Refusal> {
     let live = web_session::session(connection, head).await;
     let live = live.map_err(|refused| Box::new(refused.to(head)))?;
     if live.session().principal.credential.token().is_some() {
@@ -160,13 +160,13 @@ async fn session(connection: &Connection, head: &Parts) -> Result<Arc<Live>, Ref
     Ok(live)
 }
 
-fn account(connection: &Connection, live: &Live) -> Result<Arc<Object<Account>>, Refusal> {
+fn account(connection: &Connection, live: &SessionGuard) -> Result<Arc<Object<Account>>, Refusal> {
     let view = (connection.service.node.views)();
     let account = view.accounts.get(live.session().account());
     account.ok_or_else(|| Box::new(NoSession::Over.answer()))
 }
 
-async fn make_token(connection: &Connection, live: &Live, body: &mut Incoming) -> Result<Answer, Refusal> {
+async fn make_token(connection: &Connection, live: &SessionGuard, body: &mut Incoming) -> Result<Response, Refusal> {
     let wish: TokenWish = read(body).await?;
     let expires_at = moment(wish.expires_at.as_deref())?;
     let new = new_token(&wish.name, wish.scope, &wish.folder, expires_at).map_err(refusal)?;
@@ -181,7 +181,7 @@ async fn make_token(connection: &Connection, live: &Live, body: &mut Incoming) -
     Ok(answer::json(StatusCode::CREATED, &shown))
 }
 
-async fn add_key(connection: &Connection, live: &Live, body: &mut Incoming) -> Result<Answer, Refusal> {
+async fn add_key(connection: &Connection, live: &SessionGuard, body: &mut Incoming) -> Result<Response, Refusal> {
     let wish: KeyWish = read(body).await?;
     let new = NewKey {
         line: wish.key,
@@ -198,21 +198,23 @@ async fn add_key(connection: &Connection, live: &Live, body: &mut Incoming) -> R
     Ok(answer::json(StatusCode::CREATED, &shown))
 }
 
-async fn end(connection: &Connection, live: &Live, id: &str) -> Result<Answer, Refusal> {
+async fn end(connection: &Connection, live: &SessionGuard, id: &str) -> Result<Response, Refusal> {
     let id: SessionId = id.parse().map_err(|error| malformed(&format!("{error}")))?;
     match end_session(connection, live.session().account(), id).await {
         Ok(true) => Ok(answer::empty(StatusCode::NO_CONTENT)),
-        Ok(false) => Err(refusal(NotOwn::Missing("You have no such session".to_owned()))),
+        Ok(false) => Err(refusal(SelfServiceError::Missing(
+            "You have no such session".to_owned(),
+        ))),
         Err(reason) => {
             tracing::warn!(%reason, "a web session could not be ended everywhere");
             let text = "It is not known whether the session has ended everywhere: try again in a moment";
-            Err(refusal(NotOwn::Unavailable(text.to_owned())))
+            Err(refusal(SelfServiceError::Unavailable(text.to_owned())))
         }
     }
 }
 
 /// With a name and a password in the header nobody need be signed in: it may be one that must be changed first.
-async fn password(connection: &Connection, head: &Parts, body: &mut Incoming) -> Result<Answer, Refusal> {
+async fn password(connection: &Connection, head: &Parts, body: &mut Incoming) -> Result<Response, Refusal> {
     let shown = sign_in::name_and_password(&head.headers);
     if shown.is_some() && web_session::is_foreign(connection, head) {
         return Err(Box::new(NoSession::Forged.answer()));
@@ -237,12 +239,12 @@ async fn password(connection: &Connection, head: &Parts, body: &mut Incoming) ->
         }
         Err(NotChanged::Rules(complaints)) => {
             let text = format!("The new password {}", complaints.join("; it "));
-            Err(refusal(NotOwn::Invalid(text)))
+            Err(refusal(SelfServiceError::Invalid(text)))
         }
         Err(NotChanged::Unavailable(reason)) => {
             tracing::warn!(account = %crate::auth::shown_claim(&name), reason, "a password was not changed");
             let text = "It is not known whether the password was changed: try to sign in with the new one";
-            Err(refusal(NotOwn::Unavailable(text.to_owned())))
+            Err(refusal(SelfServiceError::Unavailable(text.to_owned())))
         }
     }
 }
@@ -264,14 +266,18 @@ async fn read<T: DeserializeOwned>(body: &mut Incoming) -> Result<T, Refusal> {
 
 fn moment(text: Option<&str>) -> Result<Option<UnixMillis>, Refusal> {
     let moment = text.map(UnixMillis::from_rfc3339).transpose();
-    moment.map_err(|reason| refusal(NotOwn::Invalid(format!("`expires_at` is not acceptable: {reason}"))))
+    moment.map_err(|reason| {
+        refusal(SelfServiceError::Invalid(format!(
+            "`expires_at` is not acceptable: {reason}"
+        )))
+    })
 }
 
 fn malformed(detail: &str) -> Refusal {
     Box::new(answer::problem(StatusCode::BAD_REQUEST, "malformed", detail))
 }
 
-fn refusal(refused: NotOwn) -> Refusal {
+fn refusal(refused: SelfServiceError) -> Refusal {
     let (code, word) = status(&refused);
     let mut answer = answer::problem(code, word, &refused.to_string());
     if code == StatusCode::SERVICE_UNAVAILABLE {

@@ -8,7 +8,7 @@ mod openapi;
 use http::StatusCode;
 
 use super::connection::Connection;
-use crate::auth::{NewToken, NotOwn};
+use crate::auth::{NewToken, SelfServiceError};
 use crate::catalog::{TokenRights, TokenScope};
 use crate::clock::UnixMillis;
 use crate::ids::{Name, SessionId};
@@ -16,13 +16,13 @@ use crate::path::VirtualPath;
 use crate::protocols::held::NotLocked;
 
 /// The status of a refusal, and the word that stands in its type.
-pub fn status(refused: &NotOwn) -> (StatusCode, &'static str) {
+pub fn status(refused: &SelfServiceError) -> (StatusCode, &'static str) {
     match refused {
-        NotOwn::Forbidden(_) => (StatusCode::FORBIDDEN, "forbidden"),
-        NotOwn::Invalid(_) => (StatusCode::UNPROCESSABLE_ENTITY, "invalid"),
-        NotOwn::Missing(_) => (StatusCode::NOT_FOUND, "not-found"),
-        NotOwn::TooMany(_) => (StatusCode::TOO_MANY_REQUESTS, "too-many-changes"),
-        NotOwn::Unavailable(_) => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
+        SelfServiceError::Forbidden(_) => (StatusCode::FORBIDDEN, "forbidden"),
+        SelfServiceError::Invalid(_) => (StatusCode::UNPROCESSABLE_ENTITY, "invalid"),
+        SelfServiceError::Missing(_) => (StatusCode::NOT_FOUND, "not-found"),
+        SelfServiceError::TooMany(_) => (StatusCode::TOO_MANY_REQUESTS, "too-many-changes"),
+        SelfServiceError::Unavailable(_) => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
     }
 }
 
@@ -32,9 +32,9 @@ pub fn new_token(
     rights: TokenRights,
     folder: &str,
     expires_at: Option<UnixMillis>,
-) -> Result<NewToken, NotOwn> {
-    let name =
-        Name::parse(name.trim()).map_err(|error| NotOwn::Invalid(error.to_string().replacen("the", "The", 1)))?;
+) -> Result<NewToken, SelfServiceError> {
+    let name = Name::parse(name.trim())
+        .map_err(|error| SelfServiceError::Invalid(error.to_string().replacen("the", "The", 1)))?;
     let folder = match folder {
         "" => "/",
         folder => folder,
@@ -44,7 +44,7 @@ pub fn new_token(
     let path = path.filter(|_| folder.starts_with('/') && !leads_elsewhere && !folder.contains(char::is_control));
     let path = path.ok_or_else(|| {
         let text = "The folder must be a path from the top, such as /in, without `.` and `..`";
-        NotOwn::Invalid(text.to_owned())
+        SelfServiceError::Invalid(text.to_owned())
     })?;
     Ok(NewToken {
         name,

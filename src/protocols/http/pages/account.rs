@@ -13,12 +13,12 @@ use zeroize::Zeroizing;
 use super::html::{Layout, plain, render};
 use super::{credentials, field, fields, other, said, sessions, sign_in, signed_in, to};
 use crate::auth::own::{fingerprint_of, may_change_own};
-use crate::auth::{NotChanged, NotOwn};
+use crate::auth::{NotChanged, SelfServiceError};
 use crate::catalog::{Account, OwnCredential};
 use crate::ids::Name;
-use crate::protocols::http::answer::Answer;
+use crate::protocols::http::answer::Response;
 use crate::protocols::http::connection::Connection;
-use crate::protocols::http::kept::Live;
+use crate::protocols::http::kept::SessionGuard;
 use crate::protocols::http::own;
 use crate::protocols::http::sign_in::{self as proofs, Failed};
 use crate::protocols::http::target::Query;
@@ -65,7 +65,7 @@ struct AccountPage<'a> {
 
 impl AccountPage<'_> {
     /// Returns the reason why the account cannot change this type of credential, if there is one.
-    fn locked(&self, credential: OwnCredential) -> Option<NotOwn> {
+    fn locked(&self, credential: OwnCredential) -> Option<SelfServiceError> {
         may_change_own(self.account, credential).err()
     }
 
@@ -83,12 +83,12 @@ impl AccountPage<'_> {
 pub(super) struct Own<'a> {
     pub(super) connection: &'a Connection,
     pub(super) web: WebSession,
-    pub(super) live: Arc<Live>,
+    pub(super) live: Arc<SessionGuard>,
 }
 
 impl<'a> Own<'a> {
     /// An error is what is shown instead.
-    pub(super) async fn of(connection: &'a Connection, head: &Parts) -> Result<Self, Box<Answer>> {
+    pub(super) async fn of(connection: &'a Connection, head: &Parts) -> Result<Self, Box<Response>> {
         let (web, live) = signed_in(connection, head).await?;
         Ok(Self { connection, web, live })
     }
@@ -98,7 +98,7 @@ impl<'a> Own<'a> {
         connection: &'a Connection,
         head: &Parts,
         body: Incoming,
-    ) -> Result<(Self, Query), Box<Answer>> {
+    ) -> Result<(Self, Query), Box<Response>> {
         let own = Self::of(connection, head).await?;
         let sent = fields(connection, body).await?;
         let now = own.live.session().account();
@@ -109,7 +109,7 @@ impl<'a> Own<'a> {
     }
 
     /// Renders the account page, with the forms filled in from `sent`.
-    pub(super) async fn page(&self, status: StatusCode, notice: Notice<'_>, sent: &Query) -> Answer {
+    pub(super) async fn page(&self, status: StatusCode, notice: Notice<'_>, sent: &Query) -> Response {
         let name = self.live.session().account();
         let view = (self.connection.service.node.views)();
         let Some(account) = view.accounts.get(name) else {
@@ -128,20 +128,20 @@ impl<'a> Own<'a> {
     }
 
     /// The page with what was wrong.
-    pub(super) async fn wrong(&self, says: &str, sent: &Query) -> Answer {
+    pub(super) async fn wrong(&self, says: &str, sent: &Query) -> Response {
         self.page(StatusCode::UNPROCESSABLE_ENTITY, Notice::Error(says), sent)
             .await
     }
 
     /// The page with why something was not changed.
-    pub(super) async fn refused(&self, refused: &NotOwn, sent: &Query) -> Answer {
+    pub(super) async fn refused(&self, refused: &SelfServiceError, sent: &Query) -> Response {
         let (status, _) = own::status(refused);
         self.page(status, Notice::Error(&format!("{refused}.")), sent).await
     }
 }
 
 /// GET.
-pub(super) async fn page(connection: &Connection, head: &Parts) -> Answer {
+pub(super) async fn page(connection: &Connection, head: &Parts) -> Response {
     let own = match Own::of(connection, head).await {
         Ok(own) => own,
         Err(answer) => return *answer,
@@ -154,7 +154,7 @@ pub(super) async fn page(connection: &Connection, head: &Parts) -> Answer {
 }
 
 /// POST: a new password for the old one. The web session goes on with the new one; all others end.
-pub(super) async fn password(connection: &Connection, head: &Parts, body: Incoming) -> Answer {
+pub(super) async fn password(connection: &Connection, head: &Parts, body: Incoming) -> Response {
     let (own, sent) = match Own::by_form(connection, head, body).await {
         Ok(asked) => asked,
         Err(answer) => return *answer,

@@ -8,10 +8,10 @@ use hyper::body::Incoming;
 
 use super::account::{Notice, Own};
 use super::{field, to};
-use crate::auth::{NewKey, NotOwn};
+use crate::auth::{NewKey, SelfServiceError};
 use crate::catalog::{AuthorizedKey, TokenRights};
 use crate::clock::UnixMillis;
-use crate::protocols::http::answer::Answer;
+use crate::protocols::http::answer::Response;
 use crate::protocols::http::connection::Connection;
 use crate::protocols::http::own::new_token;
 use crate::protocols::http::target::Query;
@@ -49,18 +49,18 @@ pub(super) fn key_label(key: &AuthorizedKey) -> &str {
 }
 
 /// The end that was chosen.
-fn ends(sent: &Query, name: &str, now: UnixMillis) -> Result<Option<UnixMillis>, NotOwn> {
+fn ends(sent: &Query, name: &str, now: UnixMillis) -> Result<Option<UnixMillis>, SelfServiceError> {
     let chosen = field(sent, name);
     if chosen.is_empty() {
         return Ok(None);
     }
     let days = chosen.parse::<u16>();
-    let days = days.map_err(|_| NotOwn::Invalid("The end must be a number of days".to_owned()))?;
+    let days = days.map_err(|_| SelfServiceError::Invalid("The end must be a number of days".to_owned()))?;
     Ok(Some(UnixMillis(now.0.saturating_add(i64::from(days) * MILLIS_OF_DAY))))
 }
 
 /// POST: what `place` says of the account's keys and tokens.
-pub(super) async fn change(connection: &Connection, head: &Parts, body: Incoming) -> Answer {
+pub(super) async fn change(connection: &Connection, head: &Parts, body: Incoming) -> Response {
     let (own, sent) = match Own::by_form(connection, head, body).await {
         Ok(asked) => asked,
         Err(answer) => return *answer,
@@ -99,12 +99,12 @@ pub(super) async fn change(connection: &Connection, head: &Parts, body: Incoming
 }
 
 /// The answer is the page itself: the secret stands nowhere else.
-async fn make_token(own: &Own<'_>, sent: &Query) -> Answer {
+async fn make_token(own: &Own<'_>, sent: &Query) -> Response {
     let node = &own.connection.service.node;
     let word = field(sent, "rights");
     let rights = TokenRights::ALL.into_iter().find(|rights| rights.as_str() == word);
     let new = ends(sent, "token-ends", node.clock.now()).and_then(|expires_at| {
-        let rights = rights.ok_or_else(|| NotOwn::Invalid("Choose what the token may do".to_owned()))?;
+        let rights = rights.ok_or_else(|| SelfServiceError::Invalid("Choose what the token may do".to_owned()))?;
         new_token(&field(sent, "token"), rights, &field(sent, "folder"), expires_at)
     });
     let new = match new {

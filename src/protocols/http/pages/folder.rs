@@ -8,24 +8,23 @@ use askama::Template;
 use http::StatusCode;
 use http::request::Parts;
 
-use super::gather::{Asked, Gathered, Sort, Wish, gather};
+use super::gather::{Gathered, RequestContext, Sort, Wish, gather};
 use super::html::{Layout, plain, render};
 use super::{said, signed_in, to};
 use crate::catalog::Operation;
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 use crate::path::VirtualPath;
-use crate::protocols::http::answer::Answer;
+use crate::protocols::http::answer::Response;
 use crate::protocols::http::connection::Connection;
-use crate::protocols::http::files;
 use crate::protocols::http::limits::{PAGE_ROWS, SORTED_ENTRIES_MAX};
-use crate::protocols::http::status;
 use crate::protocols::http::target::{Query, Target, encode};
+use crate::protocols::http::{files, status};
 use crate::session::Session;
 use crate::vfs::{Entry, FileType, Permissions, VfsError};
 
 /// GET of `/files` with `rest` after it.
-pub(super) async fn page(connection: &Connection, head: &Parts, rest: &str) -> Answer {
+pub(super) async fn page(connection: &Connection, head: &Parts, rest: &str) -> Response {
     let (_, live) = match signed_in(connection, head).await {
         Ok(found) => found,
         Err(answer) => return *answer,
@@ -54,7 +53,7 @@ pub(super) async fn page(connection: &Connection, head: &Parts, rest: &str) -> A
         let (gathered, unseen) = match vfs.list(session, &target.path).await {
             Ok(listing) => {
                 let _turn = live.sorted().await;
-                let asked = Asked {
+                let asked = RequestContext {
                     connection,
                     session,
                     path: &target.path,
@@ -84,7 +83,7 @@ pub(super) async fn page(connection: &Connection, head: &Parts, rest: &str) -> A
     shown.await.unwrap_or_else(|error| refused(connection, &error, session))
 }
 
-fn refused(connection: &Connection, error: &VfsError, session: &Session) -> Answer {
+fn refused(connection: &Connection, error: &VfsError, session: &Session) -> Response {
     let status = status::refusal(error, session).status();
     let text = match error {
         VfsError::NotFound | VfsError::NotFolder => "Nothing has this name. It may have been moved or deleted.",

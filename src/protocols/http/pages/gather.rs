@@ -114,7 +114,7 @@ impl Gathered {
 }
 
 /// The folder of a page, and who looks at it.
-pub(super) struct Asked<'a> {
+pub(super) struct RequestContext<'a> {
     pub(super) connection: &'a Connection,
     pub(super) session: &'a Arc<Session>,
     pub(super) path: &'a VirtualPath,
@@ -124,7 +124,7 @@ pub(super) struct Asked<'a> {
 }
 
 /// What the page shows: what the page before has left for it, or else what is read now.
-pub(super) async fn gather(asked: &Asked<'_>, listing: Listing, wish: &Wish) -> Result<Gathered, VfsError> {
+pub(super) async fn gather(asked: &RequestContext<'_>, listing: Listing, wish: &Wish) -> Result<Gathered, VfsError> {
     let (service, session) = (&asked.connection.service, asked.session.id);
     if !wish.filter.is_empty() {
         return read(asked, listing, wish).await;
@@ -148,7 +148,7 @@ pub(super) async fn gather(asked: &Asked<'_>, listing: Listing, wish: &Wish) -> 
 
 /// Reads the folder to its end, and with a filter the folders below as far as the bounds allow: who looks for a file
 /// seldom knows where it is.
-async fn read(asked: &Asked<'_>, listing: Listing, wish: &Wish) -> Result<Gathered, VfsError> {
+async fn read(asked: &RequestContext<'_>, listing: Listing, wish: &Wish) -> Result<Gathered, VfsError> {
     let mut gathering = Gathering::new(wish, asked.attributes, SORTED_ENTRIES_MAX, PAGE_ROWS);
     let until = Instant::now() + SEARCH_MAX;
     gathering.read(listing, b"", None).await?;

@@ -7,7 +7,7 @@ use http::{StatusCode, header};
 
 use super::assets;
 use crate::ids::Name;
-use crate::protocols::http::answer::{self, Answer};
+use crate::protocols::http::answer::{self, Response};
 use crate::protocols::http::connection::Connection;
 
 /// What a page of ours may do: nothing but what its own scripts and styles do with this server.
@@ -59,7 +59,7 @@ impl<'a> Layout<'a> {
 }
 
 /// Renders `page` into a response with the security headers of the web client.
-pub(super) fn render(page: &impl Template, status: StatusCode) -> Answer {
+pub(super) fn render(page: &impl Template, status: StatusCode) -> Response {
     let html = match page.render() {
         Ok(html) => html,
         Err(error) => {

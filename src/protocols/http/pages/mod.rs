@@ -30,9 +30,9 @@ use http::{Method, Request, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 
-use super::answer::{self, Answer};
+use super::answer::{self, Response};
 use super::connection::Connection;
-use super::kept::Live;
+use super::kept::SessionGuard;
 use super::limits::FORM_BYTES_MAX;
 use super::sign_in::{NoSession, other_account};
 use super::target::Query;
@@ -64,7 +64,7 @@ struct RefreshPage<'a> {
 }
 
 /// Answers one request for a page.
-pub async fn answer(connection: &Arc<Connection>, request: Request<Incoming>) -> Answer {
+pub async fn answer(connection: &Arc<Connection>, request: Request<Incoming>) -> Response {
     let (head, body) = request.into_parts();
     let looks = web_session::only_looks(&head.method);
     let path = head.uri.path();
@@ -121,7 +121,7 @@ pub async fn answer(connection: &Arc<Connection>, request: Request<Incoming>) ->
 }
 
 /// To another page, by GET (303).
-fn to(place: &str) -> Answer {
+fn to(place: &str) -> Response {
     let mut answer = answer::empty(StatusCode::SEE_OTHER);
     answer::set(&mut answer, header::LOCATION, place);
     answer::set(&mut answer, header::CACHE_CONTROL, "no-store");
@@ -129,13 +129,13 @@ fn to(place: &str) -> Answer {
 }
 
 /// A page that says one thing; `text` is plain.
-fn said(connection: &Connection, status: StatusCode, title: &str, text: &str) -> Answer {
+fn said(connection: &Connection, status: StatusCode, title: &str, text: &str) -> Response {
     let layout = Layout::new(connection, None);
     render(&MessagePage { layout, title, text }, status)
 }
 
 /// A page of one account has asked for something, and `now` has signed in with its browser since.
-fn other(connection: &Connection, now: &Name) -> Answer {
+fn other(connection: &Connection, now: &Name) -> Response {
     let (layout, text) = (Layout::new(connection, Some(now)), other_account(now));
     render(&OtherAccountPage { layout, text }, StatusCode::UNAUTHORIZED)
 }
@@ -146,7 +146,7 @@ fn link_of(head: &Parts) -> Option<Vec<u8>> {
 }
 
 /// Who asks for a page; an error is what is shown instead.
-async fn signed_in(connection: &Connection, head: &Parts) -> Result<(WebSession, Arc<Live>), Box<Answer>> {
+async fn signed_in(connection: &Connection, head: &Parts) -> Result<(WebSession, Arc<SessionGuard>), Box<Response>> {
     let of = link_of(head);
     if of.is_some() && !web_session::is_ours(connection, head) {
         // Somebody has passed the link on: it leads whoever opens it to the file of this name.
@@ -188,7 +188,7 @@ async fn signed_in(connection: &Connection, head: &Parts) -> Result<(WebSession,
 }
 
 /// The fields of a form; an error is what is shown where it is too long, or no form.
-async fn fields(connection: &Connection, body: Incoming) -> Result<Query, Box<Answer>> {
+async fn fields(connection: &Connection, body: Incoming) -> Result<Query, Box<Response>> {
     let text = "The form could not be read.";
     let read = read(body).await;
     read.ok_or_else(|| Box::new(said(connection, StatusCode::BAD_REQUEST, "Not done", text)))

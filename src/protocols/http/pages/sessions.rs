@@ -9,7 +9,7 @@ use hyper::body::Incoming;
 use super::account::Own;
 use super::{field, said, to};
 use crate::ids::SessionId;
-use crate::protocols::http::answer::Answer;
+use crate::protocols::http::answer::Response;
 use crate::protocols::http::connection::Connection;
 use crate::protocols::http::limits::SESSIONS_SHOWN_MAX;
 use crate::protocols::http::own::end_session;
@@ -27,7 +27,7 @@ pub(super) async fn list(own: &Own<'_>) -> Everywhere {
 }
 
 /// POST: ends a session of the account, on whatever node; one of a browser, on all.
-pub(super) async fn end(connection: &Connection, head: &Parts, body: Incoming) -> Answer {
+pub(super) async fn end(connection: &Connection, head: &Parts, body: Incoming) -> Response {
     let (own, sent) = match Own::by_form(connection, head, body).await {
         Ok(asked) => asked,
         Err(answer) => return *answer,

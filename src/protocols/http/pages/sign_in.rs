@@ -11,7 +11,7 @@ use zeroize::Zeroizing;
 use super::html::{Layout, plain, render};
 use super::{field, fields, said, to};
 use crate::auth::NotChanged;
-use crate::protocols::http::answer::Answer;
+use crate::protocols::http::answer::Response;
 use crate::protocols::http::connection::Connection;
 use crate::protocols::http::sign_in::{self, Failed, Proved};
 use crate::protocols::http::target::Query;
@@ -50,7 +50,7 @@ impl<'a> Form<'a> {
         }
     }
 
-    pub(super) fn answer(&self, connection: &Connection, status: StatusCode) -> Answer {
+    pub(super) fn answer(&self, connection: &Connection, status: StatusCode) -> Response {
         let layout = Layout::new(connection, None);
         render(&SignInPage { layout, form: self }, status)
     }
@@ -64,7 +64,7 @@ fn next(sent: &str) -> &str {
 }
 
 /// GET. With a `name`, even an empty one, somebody else may sign in than who is signed in.
-pub(super) async fn page(connection: &Connection, head: &Parts) -> Answer {
+pub(super) async fn page(connection: &Connection, head: &Parts) -> Response {
     let query = Query::parse(head.uri.query()).unwrap_or_default();
     let (place, name) = (field(&query, "next"), field(&query, "name"));
     let mut form = Form::new(next(&place));
@@ -79,7 +79,7 @@ pub(super) async fn page(connection: &Connection, head: &Parts) -> Answer {
 }
 
 /// POST: name, password, where to go on; with a new password where it must be changed.
-pub(super) async fn post(connection: &Connection, body: Incoming) -> Answer {
+pub(super) async fn post(connection: &Connection, body: Incoming) -> Response {
     let _held = connection.hold();
     let sent = match fields(connection, body).await {
         Ok(sent) => sent,
@@ -150,14 +150,14 @@ pub(super) async fn begin(
     principal: &Principal,
     method: &'static str,
     place: &str,
-) -> Result<Answer, Failed> {
+) -> Result<Response, Failed> {
     let mut answer = to(place);
     web_session::begin(connection, principal, method, &mut answer).await?;
     Ok(answer)
 }
 
 /// POST: ends the web session on all nodes.
-pub(super) async fn out(connection: &Connection, head: &Parts) -> Answer {
+pub(super) async fn out(connection: &Connection, head: &Parts) -> Response {
     let mut answer = match web_session::end(connection, &head.headers).await {
         Ok(()) => to("/sign-in"),
         Err(reason) => {

@@ -22,9 +22,9 @@ use crate::catalog::{
 use crate::clock::Clock;
 use crate::events::Journal;
 use crate::ids::Name;
-use crate::listener::{Listener, Surroundings, TlsSource};
+use crate::listener::{Listener, ListenerContext, TlsSource};
 use crate::path::VirtualPath;
-use crate::protocols::Node;
+use crate::protocols::ServiceContext;
 use crate::protocols::http::HttpService;
 use crate::session::Registry;
 use crate::units::ByteSize;
@@ -139,7 +139,7 @@ impl World {
         };
         let (registry, journal, clock) = (Arc::new(Registry::default()), Journal::default(), Clock::system());
         let held = crate::protocols::held::testing::InMemory::new(clock.clone());
-        let node = Node {
+        let node = ServiceContext {
             name: "node-1".to_owned(),
             views: views.clone(),
             registry: registry.clone(),
@@ -159,7 +159,7 @@ impl World {
         let service = HttpService::new(name("web"), node, tls, &sweeper).unwrap();
         tokio::spawn(sweeper.run());
         let any = "127.0.0.1:0".parse().unwrap();
-        let listener = Listener::open(any, name("web"), service, Surroundings::alone(journal.clone())).unwrap();
+        let listener = Listener::open(any, name("web"), service, ListenerContext::alone(journal.clone())).unwrap();
         Self {
             folder,
             registry,

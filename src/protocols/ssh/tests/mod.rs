@@ -24,11 +24,10 @@ use crate::catalog::testing::object;
 use crate::catalog::{Account, AuthorizedKey, Durability, Mount, Storage, View, ViewSource};
 use crate::clock::{Clock, UnixMillis};
 use crate::events::Journal;
-use crate::listener::{Listener, Surroundings};
+use crate::listener::{Listener, ListenerContext};
 use crate::path::VirtualPath;
 use crate::session::{CloseReason, Registry};
-use crate::units::ByteSize;
-use crate::units::TimeSpan;
+use crate::units::{ByteSize, TimeSpan};
 use crate::vfs::Vfs;
 
 struct World {
@@ -109,7 +108,7 @@ impl World {
         let host_keys = Arc::new(vec![Arc::new(HostIdentity::parse(&host_key, None).unwrap())]);
         let (registry, journal, clock) = (Arc::new(Registry::default()), Journal::default(), Clock::system());
         let held = crate::protocols::held::testing::InMemory::new(clock.clone());
-        let node = Node {
+        let node = ServiceContext {
             name: "node-1".to_owned(),
             views: views.clone(),
             registry: registry.clone(),
@@ -125,7 +124,7 @@ impl World {
         let mut service = SshService::new(name("sftp"), node, Arc::default(), Arc::new(move || host_keys.clone()));
         change(Arc::get_mut(&mut service).unwrap());
         let address = "127.0.0.1:0".parse().unwrap();
-        let listener = Listener::open(address, name("sftp"), service, Surroundings::alone(journal.clone())).unwrap();
+        let listener = Listener::open(address, name("sftp"), service, ListenerContext::alone(journal.clone())).unwrap();
         Self {
             folder,
             registry,

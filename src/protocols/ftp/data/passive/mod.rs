@@ -15,7 +15,8 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, timeout};
 
 use crate::catalog::DataPeer;
-use crate::listener::{Flood, contains, limits::HEADER_DEADLINE, read_proxy_header};
+use crate::listener::limits::HEADER_DEADLINE;
+use crate::listener::{LogLimiter, contains, read_proxy_header};
 use crate::protocols::ftp::limits::{
     DATA_BACKLOG, DATA_CANDIDATES_MAX, HEADERS_MAX, NETWORK_BITS_V4, NETWORK_BITS_V6, PORT_IDLE,
 };
@@ -98,7 +99,7 @@ pub struct Passive {
     ports: Mutex<Ports>,
     headers: HeadersRead,
     /// Which of what clients and strangers cause here the log is told of.
-    pub told: Flood,
+    pub told: LogLimiter,
 }
 
 #[derive(Default)]

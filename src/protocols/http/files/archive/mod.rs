@@ -23,9 +23,9 @@ use super::read::{chunks, disposition};
 use super::{PREFIX, Refusal, TREE, bad_request, bad_target};
 use crate::catalog::Operation;
 use crate::path::VirtualPath;
-use crate::protocols::http::answer::{self, Answer};
+use crate::protocols::http::answer::{self, Response};
 use crate::protocols::http::connection::Connection;
-use crate::protocols::http::kept::Live;
+use crate::protocols::http::kept::SessionGuard;
 use crate::protocols::http::limits::{ARCHIVE_FORM_BYTES_MAX, ARCHIVE_PATHS_MAX, ARCHIVES_MAX, TRANSFER_BYTES};
 use crate::protocols::http::status;
 use crate::protocols::http::target::{Query, Target, encode};
@@ -41,10 +41,10 @@ pub(super) const ALLOWED: &str = "GET, HEAD, POST, OPTIONS";
 /// GET with a query, or POST with the same as a form: who picks many names more than a target can hold.
 pub(super) async fn answer(
     connection: &Connection,
-    live: Arc<Live>,
+    live: Arc<SessionGuard>,
     head: &http::request::Parts,
     body: &mut Incoming,
-) -> Result<Answer, Refusal> {
+) -> Result<Response, Refusal> {
     if !matches!(head.method, Method::GET | Method::HEAD | Method::POST) {
         return Err(Box::new(answer::not_allowed(ALLOWED)));
     }
@@ -151,7 +151,7 @@ type Content = Pin<Box<dyn Stream<Item = io::Result<Bytes>> + Send>>;
 struct Writing {
     vfs: Vfs,
     /// The session lives as long as its answers.
-    live: Arc<Live>,
+    live: Arc<SessionGuard>,
     items: std::vec::IntoIter<Item>,
     archive: Archive,
     /// The file that is being read.

@@ -7,7 +7,7 @@ use aws_lc_rs::digest;
 use http::{StatusCode, header};
 
 use super::html::POLICY;
-use crate::protocols::http::answer::{self, Answer};
+use crate::protocols::http::answer::{self, Response};
 use crate::x509::hex;
 
 const PREFIX: &str = "/assets/";
@@ -50,7 +50,7 @@ pub fn href(name: &str) -> String {
 }
 
 /// Answers for what is under [`PREFIX`]; `None`: the path is not.
-pub fn answer(path: &str) -> Option<Answer> {
+pub fn answer(path: &str) -> Option<Response> {
     let (mark, name) = path.strip_prefix(PREFIX)?.split_once('/')?;
     let Some((_, content_type, content)) = ALL.iter().find(|(of, _, _)| *of == name) else {
         let detail = "there is no such script or style";
