@@ -1,6 +1,6 @@
 //! What the EXTENDED requests do that version 3 itself does not have: hashes and copies on the server, names, homes.
 //!
-//! Their bytes are left to `wire::extended`; everything else, to `operations`.
+//! Their bytes are left to `wire`; everything else, to `operations`.
 
 use bytes::Bytes;
 

@@ -5,16 +5,10 @@
 
 use std::sync::Arc;
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-pub use extended::{Extended, Named};
-pub use reply::*;
-
-use super::limits::{EXTENDED_ATTRIBUTES_MAX, LONG_PACKET_BYTES, PACKET_BYTES_MAX};
+use super::limits::{EXTENDED_ATTRIBUTES_MAX, IDS_MAX, LONG_PACKET_BYTES, PACKET_BYTES_MAX};
 use crate::vfs::{Buffers, Chunk};
-
-mod extended;
-mod reply;
 
 /// Cuts a byte stream into packets. What a packet needs is set aside only once its length was found acceptable.
 #[derive(Debug, Default)]
@@ -372,7 +366,7 @@ fn request(kind: u8, fields: &mut Fields) -> Option<Request> {
             target: fields.bytes()?,
             link: fields.bytes()?,
         },
-        kind::EXTENDED => extended::read(fields)?,
+        kind::EXTENDED => read(fields)?,
         _ => Request::Unknown,
     })
 }
@@ -432,6 +426,350 @@ mod flag {
     pub(super) const PERMISSIONS: u32 = 4;
     pub(super) const TIMES: u32 = 8;
     pub(super) const EXTENDED: u32 = 0x8000_0000;
+}
+
+/// Names and values that VERSION announces. Paramiko takes the value of `check-file` as its list of hashes.
+pub const ANNOUNCED: &[(&str, &str)] = &[
+    ("posix-rename@openssh.com", "1"),
+    ("statvfs@openssh.com", "2"),
+    ("fstatvfs@openssh.com", "2"),
+    ("hardlink@openssh.com", "1"),
+    ("fsync@openssh.com", "1"),
+    ("lsetstat@openssh.com", "1"),
+    ("limits@openssh.com", "1"),
+    ("expand-path@openssh.com", "1"),
+    ("copy-data", "1"),
+    ("home-directory", "1"),
+    ("users-groups-by-id@openssh.com", "1"),
+    ("check-file", "sha256,sha384,sha512,sha1,md5"),
+    ("check-file-handle", "sha256,sha384,sha512,sha1,md5"),
+    ("check-file-name", "sha256,sha384,sha512,sha1,md5"),
+    ("md5-hash", "1"),
+    ("md5-hash-handle", "1"),
+];
+
+/// A file in a request that has a form for each.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Named {
+    /// By its handle.
+    Handle(Bytes),
+    /// By its path.
+    Path(Bytes),
+}
+
+/// A request that version 3 itself does not have.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Extended {
+    /// limits@openssh.com
+    Limits,
+    /// lsetstat@openssh.com: of a symbolic link its own attributes.
+    Lsetstat {
+        /// The path.
+        path: Bytes,
+        /// What to set.
+        attributes: WireAttributes,
+    },
+    /// expand-path@openssh.com
+    ExpandPath {
+        /// A path that may begin with `~`.
+        path: Bytes,
+    },
+    /// home-directory
+    HomeDirectory {
+        /// Whose; empty: one's own.
+        user: Bytes,
+    },
+    /// users-groups-by-id@openssh.com
+    NamesById {
+        /// Numbers of users.
+        users: Vec<u32>,
+        /// Numbers of groups.
+        groups: Vec<u32>,
+    },
+    /// copy-data
+    CopyData {
+        /// The handle that is read.
+        from: Bytes,
+        /// Where reading begins.
+        from_offset: u64,
+        /// Bytes; 0: up to the end.
+        length: u64,
+        /// The handle that is written.
+        to: Bytes,
+        /// Where writing begins.
+        to_offset: u64,
+    },
+    /// check-file-handle, check-file-name, and check-file, which is Paramiko's name for the first.
+    CheckFile {
+        /// The file.
+        file: Named,
+        /// Names of hashes with commas between, the preferred one first.
+        hashes: Bytes,
+        /// The first byte.
+        start: u64,
+        /// Bytes; 0: up to the end.
+        length: u64,
+        /// Bytes of each piece; 0: one hash for all.
+        piece: u32,
+    },
+    /// md5-hash, md5-hash-handle
+    Md5Hash {
+        /// The file.
+        file: Named,
+        /// The first byte.
+        start: u64,
+        /// Bytes; 0: up to the end.
+        length: u64,
+        /// What the client has as the hash of the first 2,048 bytes; empty: nothing.
+        quick: Bytes,
+    },
+}
+
+fn read(fields: &mut Fields) -> Option<Request> {
+    let name = fields.bytes()?;
+    let extended = match &name[..] {
+        b"posix-rename@openssh.com" => {
+            return Some(Request::PosixRename {
+                from: fields.bytes()?,
+                to: fields.bytes()?,
+            });
+        }
+        b"fsync@openssh.com" => {
+            return Some(Request::Fsync {
+                handle: fields.bytes()?,
+            });
+        }
+        b"hardlink@openssh.com" => {
+            return Some(Request::Hardlink {
+                existing: fields.bytes()?,
+                link: fields.bytes()?,
+            });
+        }
+        b"statvfs@openssh.com" => return Some(Request::Statvfs { path: fields.bytes()? }),
+        b"fstatvfs@openssh.com" => {
+            return Some(Request::Fstatvfs {
+                handle: fields.bytes()?,
+            });
+        }
+        b"limits@openssh.com" => Extended::Limits,
+        b"lsetstat@openssh.com" => Extended::Lsetstat {
+            path: fields.bytes()?,
+            attributes: fields.attributes()?,
+        },
+        b"expand-path@openssh.com" => Extended::ExpandPath { path: fields.bytes()? },
+        b"home-directory" => Extended::HomeDirectory { user: fields.bytes()? },
+        b"users-groups-by-id@openssh.com" => Extended::NamesById {
+            users: parse_ids(fields.bytes()?)?,
+            groups: parse_ids(fields.bytes()?)?,
+        },
+        b"copy-data" => Extended::CopyData {
+            from: fields.bytes()?,
+            from_offset: fields.u64()?,
+            length: fields.u64()?,
+            to: fields.bytes()?,
+            to_offset: fields.u64()?,
+        },
+        b"check-file-name" => check_file(Named::Path(fields.bytes()?), fields)?,
+        b"check-file-handle" | b"check-file" => check_file(Named::Handle(fields.bytes()?), fields)?,
+        b"md5-hash" => md5_hash(Named::Path(fields.bytes()?), fields)?,
+        b"md5-hash-handle" => md5_hash(Named::Handle(fields.bytes()?), fields)?,
+        _ => return Some(Request::Unknown),
+    };
+    Some(Request::Extended(extended))
+}
+
+fn check_file(file: Named, fields: &mut Fields) -> Option<Extended> {
+    Some(Extended::CheckFile {
+        file,
+        hashes: fields.bytes()?,
+        start: fields.u64()?,
+        length: fields.u64()?,
+        piece: fields.u32()?,
+    })
+}
+
+fn md5_hash(file: Named, fields: &mut Fields) -> Option<Extended> {
+    Some(Extended::Md5Hash {
+        file,
+        start: fields.u64()?,
+        length: fields.u64()?,
+        quick: fields.bytes()?,
+    })
+}
+
+/// Numbers one after the other.
+fn parse_ids(mut bytes: Bytes) -> Option<Vec<u32>> {
+    let count = bytes.len() / 4;
+    (bytes.len().is_multiple_of(4) && count <= IDS_MAX).then(|| (0..count).map(|_| bytes.get_u32()).collect())
+}
+
+/// A name in a NAME reply.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NameEntry {
+    /// The name, bytes.
+    pub name: Bytes,
+    /// The line of `ls -l`, for people.
+    pub long: Bytes,
+    /// Its attributes; all `None` where only the name matters.
+    pub attributes: WireAttributes,
+}
+
+/// Bytes of attributes in a reply if all are there: flags, size, owner, permissions, times.
+const ATTRIBUTES_BYTES: usize = 4 + 8 + 8 + 4 + 8;
+
+impl NameEntry {
+    /// Bytes that it takes in a reply if it has all attributes.
+    pub fn wire_bytes(&self) -> usize {
+        4 + self.name.len() + 4 + self.long.len() + ATTRIBUTES_BYTES
+    }
+}
+
+/// A reply as it goes to the client, its length field first.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Reply {
+    /// Everything but DATA; several are sent together.
+    Words(BytesMut),
+    /// DATA: bytes of a file behind their [`data_head`], in the buffer into which they were read.
+    Data(Bytes),
+}
+
+impl Reply {
+    /// Bytes of the whole reply.
+    #[expect(clippy::len_without_is_empty, reason = "a reply has at least its length field")]
+    pub fn len(&self) -> usize {
+        match self {
+            Self::Words(words) => words.len(),
+            Self::Data(data) => data.len(),
+        }
+    }
+}
+
+/// Status codes of version 3 (section 7).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[expect(missing_docs, reason = "names of the draft, section 7")]
+pub enum Status {
+    Ok = 0,
+    Eof = 1,
+    NoSuchFile = 2,
+    PermissionDenied = 3,
+    Failure = 4,
+    BadMessage = 5,
+    OpUnsupported = 8,
+}
+
+fn reply(kind: u8, id: u32, fields: impl FnOnce(&mut BytesMut)) -> Reply {
+    let mut reply = BytesMut::with_capacity(64);
+    reply.put_u32(0);
+    reply.put_u8(kind);
+    reply.put_u32(id);
+    fields(&mut reply);
+    let length = (reply.len() - 4) as u32;
+    reply[..4].copy_from_slice(&length.to_be_bytes());
+    Reply::Words(reply)
+}
+
+fn put_string(out: &mut BytesMut, bytes: &[u8]) {
+    out.put_u32(bytes.len() as u32);
+    out.put_slice(bytes);
+}
+
+fn put_attributes(out: &mut BytesMut, attributes: &WireAttributes) {
+    let flags = attributes.size.map_or(0, |_| flag::SIZE)
+        | attributes.owner.map_or(0, |_| flag::OWNER)
+        | attributes.permissions.map_or(0, |_| flag::PERMISSIONS)
+        | attributes.times.map_or(0, |_| flag::TIMES);
+    out.put_u32(flags);
+    if let Some(size) = attributes.size {
+        out.put_u64(size);
+    }
+    if let Some((user, group)) = attributes.owner {
+        out.put_u32(user);
+        out.put_u32(group);
+    }
+    if let Some(permissions) = attributes.permissions {
+        out.put_u32(permissions);
+    }
+    if let Some((accessed, modified)) = attributes.times {
+        out.put_u32(accessed);
+        out.put_u32(modified);
+    }
+}
+
+/// VERSION 3 with the extensions that this server has.
+pub fn version() -> Reply {
+    reply(kind::VERSION, 3, |out| {
+        for (name, version) in ANNOUNCED {
+            put_string(out, name.as_bytes());
+            put_string(out, version.as_bytes());
+        }
+    })
+}
+
+/// STATUS with a text for people.
+pub fn status(id: u32, status: Status, message: &str) -> Reply {
+    reply(kind::STATUS, id, |out| {
+        out.put_u32(status as u32);
+        put_string(out, message.as_bytes());
+        put_string(out, b"en");
+    })
+}
+
+/// HANDLE.
+pub fn handle(id: u32, handle: &[u8]) -> Reply {
+    reply(kind::HANDLE, id, |out| put_string(out, handle))
+}
+
+/// Bytes of DATA before those of the file.
+pub const DATA_HEAD_BYTES: usize = 13;
+
+/// The start of DATA that carries `length` bytes of a file.
+pub fn data_head(id: u32, length: usize) -> [u8; DATA_HEAD_BYTES] {
+    let mut head = [0; DATA_HEAD_BYTES];
+    let mut out = &mut head[..];
+    out.put_u32((length + DATA_HEAD_BYTES - 4) as u32);
+    out.put_u8(kind::DATA);
+    out.put_u32(id);
+    out.put_u32(length as u32);
+    head
+}
+
+/// NAME.
+pub fn names(id: u32, names: &[NameEntry]) -> Reply {
+    reply(kind::NAME, id, |out| {
+        out.put_u32(names.len() as u32);
+        for entry in names {
+            put_string(out, &entry.name);
+            put_string(out, &entry.long);
+            put_attributes(out, &entry.attributes);
+        }
+    })
+}
+
+/// ATTRS.
+pub fn attributes(id: u32, attributes: &WireAttributes) -> Reply {
+    reply(kind::ATTRS, id, |out| put_attributes(out, attributes))
+}
+
+/// EXTENDED_REPLY made of numbers: what limits@ and statvfs@ answer.
+pub fn numbers(id: u32, numbers: &[u64]) -> Reply {
+    reply(kind::EXTENDED_REPLY, id, |out| {
+        numbers.iter().for_each(|number| out.put_u64(*number));
+    })
+}
+
+/// EXTENDED_REPLY made of strings and of bytes up to its end.
+pub fn strings(id: u32, strings: &[&[u8]], rest: &[u8]) -> Reply {
+    reply(kind::EXTENDED_REPLY, id, |out| {
+        strings.iter().for_each(|string| put_string(out, string));
+        out.put_slice(rest);
+    })
+}
+
+/// Strings one after the other, as one of the strings of a reply.
+pub fn concatenated<'a>(strings: impl Iterator<Item = &'a [u8]>) -> Bytes {
+    let mut out = BytesMut::new();
+    strings.for_each(|string| put_string(&mut out, string));
+    out.freeze()
 }
 
 #[cfg(test)]

@@ -2,8 +2,8 @@ use bytes::BufMut;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use super::reply::{put_attributes, put_string};
 use super::*;
+use super::{put_attributes, put_string};
 use crate::protocols::sftp::limits::IDS_MAX;
 
 /// A packet as a client sends it, without its length field.

@@ -2,19 +2,24 @@
 //!
 //! Whether one may begin is left to `state`, what is published to `connection`; files, to `vfs`.
 
-mod down;
-mod up;
-
+use std::future::{Future, ready};
+use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tokio::io::AsyncWriteExt;
+use futures_util::FutureExt;
+use futures_util::stream::{FuturesOrdered, StreamExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{Semaphore, mpsc};
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::data::stream::{DataStream, Gauge};
 use super::data::{self, Direction, Met, Opening, Privacy};
-use super::limits::{DATA_CLOSE_MAX, UNIQUE_TRIES};
+use super::limits::{
+    DATA_CLOSE_MAX, READS_AHEAD, TRANSFER_BYTES, UNIQUE_TRIES, WRITE_EARLY_AFTER, WRITE_EARLY_BYTES,
+    WRITES_BEHIND_BYTES_MAX,
+};
 use super::listing::{Form, Lines};
 use super::state::{Transfer, TransferKind};
 use super::status;
@@ -22,7 +27,7 @@ use super::verbs::Context;
 use super::wire::Reply;
 use crate::path::VirtualPath;
 use crate::session::Session;
-use crate::vfs::{Buffers, OpenFile, OpenOptions, VfsError};
+use crate::vfs::{Buffers, Chunk, OpenFile, OpenOptions, VfsError};
 
 /// All that a transfer needs.
 pub(super) struct Work {
@@ -132,7 +137,7 @@ async fn retrieve(work: Work, opening: Opening, path: &VirtualPath) -> Result<Re
     let met = data::connect(opening).await?;
     work.begin(&format!(" ({} bytes)", size - offset)).await;
     let mut stream = prepared(&work, met, Direction::Down).await?;
-    let sent = down::send(&file, &mut stream, offset, work.transfer.ascii).await;
+    let sent = send(&file, &mut stream, offset, work.transfer.ascii).await;
     let sent = match sent {
         // Its end is not said in TLS either.
         Ok(sent) if sent < size - offset => {
@@ -252,10 +257,10 @@ fn unique(path: &VirtualPath) -> Option<VirtualPath> {
 async fn receive(work: Work, file: OpenFile, met: Met, named: &[u8]) -> Result<Ended, Reply> {
     let mut stream = prepared(&work, met, Direction::Up).await?;
     let offset = work.transfer.offset;
-    let mut upload = up::Upload::new(&file, work.buffers.clone(), offset, work.transfer.ascii);
+    let mut upload = Upload::new(&file, work.buffers.clone(), offset, work.transfer.ascii);
     let received = upload.take(&mut stream, work.lenient).await;
     drop(upload);
-    let up::Taken {
+    let Taken {
         bytes: received,
         is_sure,
     } = received.map_err(|stop| work.stopped(&stop))?;
@@ -348,6 +353,196 @@ fn from_network(bytes: &mut [u8], length: usize, held: &mut bool) -> usize {
     to
 }
 
+/// Sends all from `offset` to the end; how many bytes of the file that were.
+async fn send(file: &OpenFile, stream: &mut DataStream, offset: u64, ascii: bool) -> Result<u64, Stop> {
+    let mut reads = FuturesOrdered::new();
+    let (mut next, mut sent, mut ahead) = (offset, 0, 1);
+    let mut last = 0;
+    loop {
+        while reads.len() < ahead {
+            reads.push_back(file.read_chunk(next, TRANSFER_BYTES));
+            next += TRANSFER_BYTES as u64;
+        }
+        let read = match reads.next().now_or_never() {
+            Some(read) => read,
+            None => {
+                ahead = READS_AHEAD;
+                reads.next().await
+            }
+        };
+        let Some(chunk) = read.transpose()? else {
+            return Ok(sent);
+        };
+        let bytes = chunk.as_ref();
+        if ascii {
+            let lines = to_network(bytes, &mut last);
+            stream.write_all(&lines).await.map_err(Stop::Connection)?;
+        } else {
+            stream.write_all(bytes).await.map_err(Stop::Connection)?;
+        }
+        sent += bytes.len() as u64;
+        if bytes.len() < TRANSFER_BYTES {
+            return Ok(sent);
+        }
+    }
+}
+
+type Write<'a> = Pin<Box<dyn Future<Output = Result<(), VfsError>> + Send + 'a>>;
+
+/// An upload that runs.
+struct Upload<'a> {
+    file: &'a OpenFile,
+    buffers: Arc<Buffers>,
+    /// Where the next piece goes.
+    at: u64,
+    received: u64,
+    writes: FuturesOrdered<Write<'a>>,
+    ascii: bool,
+    /// A carriage return that may belong to a line feed.
+    held: bool,
+}
+
+/// A whole upload, as far as its data connection tells.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Taken {
+    /// How many bytes came.
+    bytes: u64,
+    /// The client has said by TLS that this was all. Without that word an end may as well be a break.
+    is_sure: bool,
+}
+
+/// What a reading of the data connection came to.
+enum Piece {
+    /// More follows.
+    More,
+    /// It ended as it should.
+    End,
+}
+
+/// `length` bytes after the first one of `room`, converted; the first one is room for what was held.
+fn converted<'a>(room: &'a mut [u8], length: usize, held: &mut bool) -> &'a [u8] {
+    if *held && length > 0 && room[1] != b'\n' {
+        *held = false;
+        room[0] = b'\r';
+        let more = from_network(&mut room[1..], length, held);
+        return &room[..=more];
+    }
+    let length = from_network(&mut room[1..], length, held);
+    &room[1..=length]
+}
+
+impl<'a> Upload<'a> {
+    fn new(file: &'a OpenFile, buffers: Arc<Buffers>, offset: u64, ascii: bool) -> Self {
+        Self {
+            file,
+            buffers,
+            at: offset,
+            received: 0,
+            writes: FuturesOrdered::new(),
+            ascii,
+            held: false,
+        }
+    }
+
+    /// Takes everything in and writes it. What came before a break is written too: who resumes finds it.
+    async fn take(&mut self, stream: &mut DataStream, lenient: bool) -> Result<Taken, Stop> {
+        loop {
+            let mut chunk = self.buffers.take(TRANSFER_BYTES);
+            let mut filled = 0;
+            let piece = self.fill(stream, &mut chunk, &mut filled).await;
+            self.received += filled as u64;
+            self.write(chunk, filled).await?;
+            match piece {
+                Ok(Piece::More) => {}
+                Ok(Piece::End) => return self.end(stream.tls().is_some()).await,
+                Err(Stop::Connection(error)) if lenient && error.kind() == io::ErrorKind::UnexpectedEof => {
+                    return self.end(false).await;
+                }
+                Err(stop) => {
+                    self.finish().await?;
+                    return Err(stop);
+                }
+            }
+        }
+    }
+
+    /// Reads until the chunk is full, or is worth a write while nothing more is there.
+    async fn fill(&mut self, stream: &mut DataStream, chunk: &mut Chunk, filled: &mut usize) -> Result<Piece, Stop> {
+        let mut first_at = None;
+        while *filled < TRANSFER_BYTES {
+            let worth = *filled >= WRITE_EARLY_BYTES && self.writes.is_empty();
+            let due = first_at.map(|at: Instant| at + WRITE_EARLY_AFTER);
+            tokio::select! {
+                biased;
+                read = stream.read(&mut chunk.room()[*filled..]) => match read.map_err(Stop::Connection)? {
+                    0 => return Ok(Piece::End),
+                    read => {
+                        *filled += read;
+                        first_at.get_or_insert_with(Instant::now);
+                    }
+                },
+                () = ready(()), if worth => return Ok(Piece::More),
+                Some(written) = self.writes.next(), if !self.writes.is_empty() => written?,
+                () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => return Ok(Piece::More),
+            }
+        }
+        Ok(Piece::More)
+    }
+
+    /// Begins to write the piece; waits while too much is under way.
+    async fn write(&mut self, mut chunk: Chunk, filled: usize) -> Result<(), VfsError> {
+        if filled == 0 {
+            return Ok(());
+        }
+        let bytes = if self.ascii {
+            let mut room = vec![0];
+            room.extend_from_slice(&chunk.room()[..filled]);
+            Bytes::copy_from_slice(converted(&mut room, filled, &mut self.held))
+        } else {
+            chunk.truncate(filled);
+            Bytes::from(chunk)
+        };
+        self.put(bytes).await
+    }
+
+    async fn put(&mut self, bytes: Bytes) -> Result<(), VfsError> {
+        if bytes.is_empty() {
+            return Ok(());
+        }
+        let at = self.at;
+        self.at += bytes.len() as u64;
+        self.writes.push_back(Box::pin(self.file.write_at(at, bytes)));
+        // A write begins when it is polled.
+        while let Some(Some(written)) = self.writes.next().now_or_never() {
+            written?;
+        }
+        while self.writes.len() * TRANSFER_BYTES > WRITES_BEHIND_BYTES_MAX {
+            if let Some(written) = self.writes.next().await {
+                written?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn end(&mut self, is_sure: bool) -> Result<Taken, Stop> {
+        if std::mem::take(&mut self.held) {
+            self.put(Bytes::from_static(b"\r")).await?;
+        }
+        self.finish().await?;
+        Ok(Taken {
+            bytes: self.received,
+            is_sure,
+        })
+    }
+
+    async fn finish(&mut self) -> Result<(), VfsError> {
+        while let Some(written) = self.writes.next().await {
+            written?;
+        }
+        Ok(())
+    }
+}
+
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
@@ -361,7 +556,7 @@ mod tests {
         for piece in pieces {
             let mut room = vec![0];
             room.extend_from_slice(piece);
-            all.extend(up::converted(&mut room, piece.len(), &mut held));
+            all.extend(converted(&mut room, piece.len(), &mut held));
         }
         if held {
             all.push(b'\r');
