@@ -23,10 +23,12 @@
 //! `raft` never names tokio: time, tasks and channels come through its runtime parameter.
 
 mod envelope;
+mod error;
 mod identity;
 pub mod limits;
 pub mod machine;
 pub mod node;
+mod node_id;
 pub mod outcome;
 #[cfg(feature = "planted")]
 pub mod planted;
@@ -38,10 +40,12 @@ pub mod sim;
 mod store;
 mod transport;
 
+pub use error::NodeError;
 pub use identity::Passphrase;
 pub use machine::{Applied, ApplyContext, Change, CodecError, RestoreError, StateMachine, StoredRow, interlaced};
 pub use node::{
-    Cluster, ClusterStatus, InitOptions, JoinOptions, Member, NodeError, NodeHealth, NodeId, PeerError, PeerService,
-    PeerServiceError, RefusedJoin, Row, RowsAsk, StartOptions,
+    Cluster, ClusterStatus, InitOptions, JoinOptions, Member, NodeHealth, PeerError, PeerService, PeerServiceError,
+    RefusedJoin, Row, RowsAsk, StartOptions,
 };
+pub use node_id::NodeId;
 pub use outcome::{Committed, ProposeError, ReadError, RequestId};

@@ -14,9 +14,10 @@ use zeroize::Zeroizing;
 use super::messages::{JoinAskV1, JoinReplyV1};
 use super::route::Search;
 use super::running::Node;
-use super::{JoinOptions, NodeError, limits, serve};
+use super::{JoinOptions, limits, serve};
 use crate::envelope::wire::Framed;
 use crate::envelope::{AdmitNode, ApplyResult, Blob, ClusterCommand};
+use crate::error::NodeError;
 use crate::identity::{
     Identity, JoinToken, NodeKey, Seal, SecretsV1, check_empty, check_node_name, fingerprint, node_of_certificate,
     random, sha256, sign_request, token_secret_hash,

@@ -15,8 +15,9 @@ use zeroize::Zeroizing;
 
 use super::messages::{KeyOfferV1, KeysAskV1, KeysReplyV1};
 use super::running::Node;
-use super::{NodeError, limits, serve};
+use super::{limits, serve};
 use crate::envelope::wire::Framed;
+use crate::error::NodeError;
 use crate::identity::{DataKey, UnsealError};
 use crate::transport::{CallError, Lane, NOT_A_MEMBER, REMOVED, Refusal};
 use crate::{NodeId, StateMachine};

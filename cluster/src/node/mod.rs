@@ -34,18 +34,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::error::NodeError;
 use crate::identity::Passphrase;
+use crate::node_id::NodeId;
 use crate::{Committed, ProposeError, ReadError, RequestId, StateMachine};
-
-/// A node's number; given out once and never used again.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct NodeId(pub u64);
-
-impl std::fmt::Display for NodeId {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}", self.0)
-    }
-}
 
 /// What the membership knows of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -246,11 +238,6 @@ pub struct JoinOptions {
     /// What to seal the node's key file under; `None`: it is kept in the clear.
     pub passphrase: Option<Passphrase>,
 }
-
-/// Why a node could not be made, started or changed: what was tried, on what, why, and what to do.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct NodeError(pub String);
 
 impl<M: StateMachine> Cluster<M> {
     /// Makes the folder of a new cluster's first node: authority, certificate, data key. The first start makes the

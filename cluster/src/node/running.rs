@@ -19,7 +19,8 @@ use super::confirmed::Confirmed;
 use super::left_over::LeftOvers;
 use super::link::Link;
 use super::serve::{Door, Product};
-use super::{InitOptions, NodeError, PeerService, StartOptions, keys, limits, membership};
+use super::{InitOptions, PeerService, StartOptions, keys, limits, membership};
+use crate::error::NodeError;
 use crate::identity::{
     Authority, ClusterId, Identity, KnownPeer, NodeKey, Seal, SecretsV1, Vault, check_empty, check_node_name,
     fingerprint, new_data_key, random, sign_request,

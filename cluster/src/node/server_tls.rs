@@ -7,9 +7,9 @@ use std::sync::Arc;
 use rustls::ServerConfig;
 use rustls::crypto::aws_lc_rs;
 
-use super::NodeError;
 use super::running::Node;
 use crate::StateMachine;
+use crate::error::NodeError;
 
 impl<M: StateMachine> Node<M> {
     /// See [`Cluster::server_tls`](crate::Cluster::server_tls).

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use rustix::fs::FallocateFlags;
 
 use super::layers::{Layers, Room};
-use super::{copies, packs};
+use super::{copies, packs, sync_folder};
 use crate::envelope::wire::{Framed, StateHeadV1};
 use crate::limits::{APPLIED_BATCH_ROWS, APPLIED_CACHE_BYTES, APPLIED_LOCK_MAX, APPLIED_ROOM_BYTES};
 use crate::raft::{AppliedStore, Fatal, OnDisk, Recovered, Replacement, RowChange, Rows, Values, in_memory, row_hash};
@@ -278,10 +278,6 @@ fn take_marker(folder: &Path, marker: &Path) -> io::Result<bool> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         Err(error) => Err(error),
     }
-}
-
-pub(super) fn sync_folder(folder: &Path) -> io::Result<()> {
-    File::open(folder)?.sync_all()
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::FallocateFlags;
 
-use super::applied::sync_folder;
+use super::sync_folder;
 use crate::limits::{APPLIED_BAD_KEPT, APPLIED_ROOM_BYTES, SPACE_LOW_BYTES};
 
 /// Moves `path` to the first free `state.bad-N`, the oldest making room.

@@ -10,15 +10,17 @@ mod layers;
 mod packs;
 mod snapshots;
 
+use std::fs::File;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
-
-pub use applied::SledStore;
-pub use snapshots::SnapshotFolder;
 
 use crate::NodeError;
 use crate::raft::log::DiskLog;
 use crate::raft::{DiskReserve, Fatal, OnDisk, StateParts};
+
+pub use applied::SledStore;
+pub use snapshots::SnapshotFolder;
 
 /// Everything that a node keeps of the consensus, opened.
 pub struct Storage {
@@ -86,4 +88,8 @@ pub fn open(folder: &Path, on_disk: OnDisk, fatal: &Fatal) -> Result<Storage, No
             snapshots: Arc::new(snapshots),
         },
     })
+}
+
+fn sync_folder(folder: &Path) -> io::Result<()> {
+    File::open(folder)?.sync_all()
 }

@@ -272,7 +272,7 @@ async fn route(connection: &Arc<Connection>, http: &HttpSettings, request: Reque
         if http.file_api || (http.file_manager && web_session::is_shown(connection, request.headers())) {
             return files::answer(connection, request).await;
         }
-    } else if path.strip_prefix(own::api::PREFIX).is_some_and(is_below) {
+    } else if path.strip_prefix(own::PREFIX).is_some_and(is_below) {
         if http.file_api || http.webdav || http.file_manager {
             return Box::pin(own::api::answer(connection, request)).await;
         }

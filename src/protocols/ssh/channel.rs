@@ -12,8 +12,8 @@ use russh::server::Msg;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+use super::PROTOCOL;
 use super::backlog::Backlog;
-use super::handler::PROTOCOL;
 use super::intake::Intake;
 use super::outlet::{ChannelOutlet, Writer};
 use super::program::{self, ProgramChannel};

@@ -11,23 +11,13 @@ use russh::server::Handle;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
-use super::handler::Connection;
+use super::handler::{Connection, Order};
 use super::limits::{CUT_WAIT, DRAIN_QUIET, GOODBYE, ORDERS_MAX};
 use super::line::{Line, Socket};
 use super::{Ready, SshService};
 use crate::listener::{Accepted, is_strangers_header};
 use crate::protocols::sftp::flow::Flow;
 use crate::session::{CloseReason, Registered};
-
-/// What the handler tells the connection.
-pub(super) enum Order {
-    /// Somebody signed in.
-    SignedIn(Registered),
-    /// The peer takes nothing of what it asked for.
-    Stalled,
-    /// So many channels have ended that their client does better with a new connection.
-    Worn,
-}
 
 /// Cuts the line when dropped, so that no task outlives its connection.
 struct CutAtEnd(Arc<Line>);

@@ -18,21 +18,17 @@ use tokio::time::Instant;
 use zeroize::Zeroizing;
 
 use super::channel::{Open, Subsystem};
-use super::connection::Order;
 use super::limits::{ANSWERS_MAX, CHANNELS_MAX, UPLOAD_PACKET_BYTES_MIN};
 use super::line::Line;
 use super::login::Login;
 use super::outlet::{ChannelOutlet, Writer};
-use super::program;
 use super::refusals::Refusals;
-use super::{Ready, SshService, window_min};
+use super::{Ready, SshService, program, window_min};
 use crate::listener::Accepted;
 use crate::protocols::scp::command::OFFERED;
 use crate::protocols::scp::{self, Refused};
 use crate::protocols::sftp::flow::Flow;
-
-/// The protocol's name in logins, and in sessions and events as long as nothing else was asked for.
-pub(super) const PROTOCOL: &str = "sftp";
+use crate::session::Registered;
 
 /// One connection, as russh sees it.
 pub(super) struct Connection {
@@ -412,4 +408,14 @@ impl russh::server::Handler for Connection {
     async fn signal(&mut self, channel: ChannelId, _signal: Sig, russh: &mut Session) -> Result<(), Self::Error> {
         russh.channel_failure(channel)
     }
+}
+
+/// What the handler tells the connection.
+pub(super) enum Order {
+    /// Somebody signed in.
+    SignedIn(Registered),
+    /// The peer takes nothing of what it asked for.
+    Stalled,
+    /// So many channels have ended that their client does better with a new connection.
+    Worn,
 }

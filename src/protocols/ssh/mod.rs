@@ -239,6 +239,9 @@ fn config(settings: &Service) -> Config {
     config
 }
 
+/// The protocol's name in logins, and in sessions and events as long as nothing else was asked for.
+const PROTOCOL: &str = "sftp";
+
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;

@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::backlog::Backlog;
-use super::connection::Order;
+use super::handler::Order;
 use super::limits::STALL_MAX;
 use super::line::Line;
 use crate::protocols::sftp::{Gone, Outlet};

@@ -10,8 +10,8 @@ use russh::server::{Auth, PublicKeyOffer, VerifiedPublicKey};
 use russh::{MethodKind, MethodSet};
 use zeroize::Zeroizing;
 
-use super::connection::Order;
-use super::handler::{Connection, PROTOCOL};
+use super::PROTOCOL;
+use super::handler::{Connection, Order};
 use super::login::Asked;
 use crate::auth::{AuthError, Beside, Joined, Missing, NotChanged, PasswordOutcome};
 use crate::protocols::node::{FailedLogin, LoginRequest, SessionStartError};

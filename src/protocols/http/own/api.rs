@@ -32,7 +32,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
-use super::{end_session, new_token, openapi, status};
+use super::{PREFIX, end_session, new_token, openapi, status};
 use crate::auth::own::fingerprint_of;
 use crate::auth::{NewKey, NotChanged, SelfServiceError};
 use crate::catalog::{Account, AccountToken, AuthorizedKey, Object, TokenRights};
@@ -46,9 +46,6 @@ use crate::protocols::http::sign_in::{self, NoSession};
 use crate::protocols::http::target::decode;
 use crate::protocols::http::{files, web_session};
 use crate::protocols::own_sessions::OwnSession;
-
-/// Where the API is.
-pub const PREFIX: &str = "/api/account/v1";
 
 type Refusal = Box<Response>;
 

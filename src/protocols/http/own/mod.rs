@@ -73,3 +73,6 @@ pub async fn end_session(connection: &Connection, account: &Name, id: SessionId)
     }
     Ok(true)
 }
+
+/// Where the API is.
+pub const PREFIX: &str = "/api/account/v1";

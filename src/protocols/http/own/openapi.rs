@@ -4,7 +4,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::api::PREFIX;
+use super::PREFIX;
 use crate::catalog::TokenRights;
 use crate::openapi::{Doc, Document, fields, list, named, of_type, problem};
 
