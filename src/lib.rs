@@ -27,7 +27,7 @@
 //! | [`reconcile`] | makes the world as the view says: sessions, keys, ports |
 //! | [`node`] | the composition root: start and stop order |
 //! | [`cli`] | the command line; `main` only calls it |
-//! | `planted` | bugs on purpose, for the chaos harness; not in the product |
+//! | `injected_bugs` | bugs on purpose, for the chaos harness; not in the product |
 //! | [`manual`] | prose: access, accounts, connections, consistency, defaults, protocols, TLS, threats, upgrades, words |
 //!
 //! The crate `argosy-cluster` replicates a state machine and knows nothing of the above.
@@ -66,13 +66,13 @@ pub mod clock;
 pub mod config;
 pub mod events;
 pub mod ids;
+#[cfg(feature = "injected-bugs")]
+pub mod injected_bugs;
 pub mod listener;
 pub mod manual;
 pub mod node;
 pub mod openapi;
 pub mod path;
-#[cfg(feature = "planted")]
-pub mod planted;
 pub mod protocols;
 pub mod reconcile;
 pub mod schema;

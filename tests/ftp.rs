@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::admin_events::journal;
-use crate::rig::account::noise;
-use crate::rig::tree::{make_plain_tree, same_tree};
-use crate::rig::{Account, Cluster, Service, eventually, limits, process, repository, shared, target};
+use crate::admin::events::journal;
+use crate::support::account::noise;
+use crate::support::tree::{make_plain_tree, same_tree};
+use crate::support::{Account, Cluster, Service, eventually, limits, process, repository, shared, target};
 
 /// Without TLS, with TLS after AUTH, with TLS from the first byte.
 const KINDS: [&str; 3] = ["ftp", "ftps", "ftps-implicit"];
@@ -44,7 +44,7 @@ fn curl_moves_files_resumes_lists_and_goes_active_on_every_node() {
     let shared = shared();
     let cluster = &*shared;
     let (account, service) = (Account::create(cluster), plain(cluster));
-    let local = crate::rig::folder();
+    let local = crate::support::folder();
     let path = |name: &str| local.path().join(name).display().to_string();
     let whole = noise(31, 3_000_001);
     std::fs::write(path("whole"), &whole).unwrap();
@@ -90,7 +90,7 @@ fn curl_moves_files_and_resumes_by_explicit_and_implicit_tls_on_every_node() {
     let shared = shared();
     let cluster = &*shared;
     let account = Account::create(cluster);
-    let local = crate::rig::folder();
+    let local = crate::support::folder();
     let file = |name: &str| local.path().join(name).display().to_string();
     let whole = noise(41, 3_000_001);
     std::fs::write(file("whole"), &whole).unwrap();
@@ -123,7 +123,7 @@ fn curl_moves_files_over_ipv6_by_epsv_with_tls_and_without_and_by_eprt_on_every_
     let shared = shared();
     let cluster = &*shared;
     let account = Account::create(cluster);
-    let local = crate::rig::folder();
+    let local = crate::support::folder();
     let file = |name: &str| local.path().join(name).display().to_string();
     let whole = noise(46, 3_000_001);
     std::fs::write(file("whole"), &whole).unwrap();
@@ -170,7 +170,7 @@ fn curl_by(kind: &str, account: &Account, arguments: &[&str], there: &str) -> Co
 fn events_name_ftp_and_ftps_with_who_came_in_who_did_not_what_was_carried_and_what_was_changed() {
     let shared = shared();
     let cluster = &*shared;
-    let local = crate::rig::folder();
+    let local = crate::support::folder();
     let file = local.path().join("five").display().to_string();
     std::fs::write(&file, b"hello").unwrap();
     for (kind, protocol) in [("ftp", "ftp"), ("ftps", "ftps"), ("ftps-implicit", "ftps")] {
@@ -275,7 +275,7 @@ fn lftp_mirrors_trees_both_ways_with_tls_and_without_on_every_node() {
     let shared = shared();
     let cluster = &*shared;
     let account = Account::create(cluster);
-    let local = crate::rig::folder();
+    let local = crate::support::folder();
     let from = local.path().join("tree");
     make_plain_tree(&from);
     for kind in KINDS {
@@ -300,7 +300,7 @@ fn ncftp_carries_trees_both_ways_resumes_lists_and_goes_active_on_every_node() {
     let shared = shared();
     let cluster = &*shared;
     let (account, service) = (Account::create(cluster), plain(cluster));
-    let local = crate::rig::folder();
+    let local = crate::support::folder();
     let path = |name: &str| local.path().join(name).display().to_string();
     make_plain_tree(Path::new(&path("tree")));
     // Deeper trees it does not walk through.
@@ -396,7 +396,7 @@ fn rclone_copies_and_checks_a_tree_with_tls_and_without_on_every_node() {
     let shared = shared();
     let cluster = &*shared;
     let account = Account::create(cluster);
-    let local = crate::rig::folder();
+    let local = crate::support::folder();
     let from = local.path().join("tree");
     make_plain_tree(&from);
     let rclone = |arguments: &[&str]| {
@@ -432,7 +432,7 @@ fn rclone_copies_and_checks_a_tree_with_tls_and_without_on_every_node() {
 /// Has FileZilla itself fetch a file and bring another, through whatever `scheme` says that `server` speaks.
 #[track_caller]
 pub fn filezilla_carries(account: &Account, scheme: &str, server: SocketAddr) {
-    let local = crate::rig::folder();
+    let local = crate::support::folder();
     let (down, up) = (noise(44, 3_000_001), noise(45, 3_000_001));
     account.plant("there", &down);
     std::fs::write(local.path().join("here"), &up).unwrap();
@@ -469,7 +469,7 @@ fn an_account_disabled_in_an_upload_ends_it_at_once_and_nothing_is_published() {
     let shared = shared();
     let cluster = &*shared;
     let (account, service) = (Account::create(cluster), plain(cluster));
-    let local = crate::rig::folder();
+    let local = crate::support::folder();
     let long = local.path().join("long");
     std::fs::write(&long, noise(3, 8_000_000)).unwrap();
     let slow = ["--limit-rate", "100K", "-T", &long.display().to_string()].map(str::to_owned);

@@ -17,7 +17,7 @@ pub mod live;
 pub mod nemeses;
 pub mod oracle;
 pub mod sim;
-mod story;
-mod word;
+mod timeline;
+mod verdict;
 
-pub use word::Word;
+pub use verdict::Word;

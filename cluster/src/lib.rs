@@ -14,7 +14,7 @@
 //! * `store`: applied state in sled, rebuildable; snapshot files.
 //! * `identity`: this node's certificate and secrets, the cluster's authority, join tokens, the key ring.
 //! * `transport`: HTTP/2 over mutual TLS between nodes; bytes only.
-//! * `sim`: a simulated cluster of the same core, for tests and the chaos harness; `planted`: bugs that prove both.
+//! * `sim`: a simulated cluster of the same core, for tests and the chaos harness; `injected_bugs`: bugs that prove both.
 //! * `node`: the running node: [`Cluster`], forwarding, reads, membership, join, removal.
 //!
 //! # Absences
@@ -25,15 +25,15 @@
 mod envelope;
 mod error;
 mod identity;
+#[cfg(feature = "injected-bugs")]
+pub mod injected_bugs;
+#[cfg(not(feature = "injected-bugs"))]
+mod injected_bugs;
 pub mod limits;
 pub mod machine;
 pub mod node;
 mod node_id;
 pub mod outcome;
-#[cfg(feature = "planted")]
-pub mod planted;
-#[cfg(not(feature = "planted"))]
-mod planted;
 mod raft;
 #[cfg(any(test, feature = "sim"))]
 pub mod sim;

@@ -31,10 +31,10 @@
 //!
 //! On a storage that ignores case names are held against grants and scopes without regard to it.
 
-mod asked;
-mod carry;
-mod guard;
+mod file_filters;
 pub mod limits;
+mod move_check;
+mod path_match;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
@@ -47,10 +47,9 @@ use crate::clock::UnixMillis;
 use crate::ids::Name;
 use crate::path::VirtualPath;
 use crate::session::Credential;
-
-use asked::Asked;
-pub use carry::FileFilterError;
-pub use guard::may_move_folder;
+pub use file_filters::FileFilterError;
+pub use move_check::may_move_folder;
+use path_match::Asked;
 
 /// Stands for whatever is in a folder, where that is asked for without looking.
 const UNNAMED: &[u8] = b"a name that no grant names";

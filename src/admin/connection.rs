@@ -18,8 +18,9 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tower::ServiceExt;
 
-use super::caller::Origin;
-use super::{limits, unread};
+use super::limits;
+use super::request::body_drain;
+use super::security::authn::Origin;
 
 /// Turns true when the node stops; an extension of every request, for answers that would not end by themselves.
 #[derive(Clone)]
@@ -37,7 +38,7 @@ where
     let service = service_fn(move |request: http::Request<Incoming>| {
         // Held from here until the body was sent or given up.
         let flight = activity.begin();
-        let (mut request, unread) = unread::lend(request);
+        let (mut request, unread) = body_drain::lend(request);
         request.extensions_mut().insert(origin);
         request.extensions_mut().insert(stopping.clone());
         let answer = router.clone().oneshot(request);

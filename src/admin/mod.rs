@@ -1,43 +1,30 @@
 //! The admin HTTP API: what administrators and the CLI ask of any node, under `/api/v1`, plus health and metrics.
 //!
-//! In reading order: `roles` (the golden table of who may do what), `caller` (who asks), `dto` (JSON to catalog
-//! types and back), `etag`, `query` and `select` (preconditions, options, pages), `merge` (patches), `change` (a transaction and its answer),
-//! `certificates` (the border to X.509), `difference`, `plan`,
+//! In reading order: `route_authz` (the golden table of who may do what), `authn` (who asks), `dto` (JSON to catalog
+//! types and back), `etag`, `query` and `list_query` (preconditions, options, pages), `merge` (patches), `propose` (a transaction and its answer),
+//! `certificates` (the border to X.509), `diff`, `plan`,
 //! `history` and `rollback` (what would change, what was changed, going back), `enforced` (`wait=enforced`), `watch`
-//! (what changed lately), `scrape` (the metrics), `routes` (one file a noun), `peers` (what nodes ask of one another),
-//! `serve` (TLS port and local socket), `connection` and `unread`. Deciding what a change may do is left to the
+//! (what changed lately), `metrics_cache` (the metrics), `routes` (one file a noun), `peers` (what nodes ask of one another),
+//! `serve` (TLS port and local socket), `connection` and `body_drain`. Deciding what a change may do is left to the
 //! catalog; enforcing it, to `reconcile`.
 
-pub mod border;
-pub mod caller;
 pub mod certificates;
-pub mod change;
+pub mod cluster_handle;
 pub mod connection;
-pub mod difference;
+pub mod crypto;
 pub mod dto;
-pub mod enforced;
-pub mod etag;
-pub mod failures;
-pub mod history;
 pub mod limits;
-pub mod merge;
+pub mod metrics_cache;
 pub mod openapi;
 pub mod peers;
-pub mod plan;
-pub mod port;
 pub mod problem;
-pub mod query;
 pub mod reseal;
-pub mod roles;
-pub mod rollback;
 pub mod routes;
-pub mod scrape;
-pub mod select;
 pub mod serve;
-pub mod tries;
-pub mod unread;
-pub mod watch;
 
+pub mod changes;
+pub mod request;
+pub mod security;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 pub mod testing;
@@ -49,10 +36,10 @@ use std::sync::Arc;
 
 use tokio::sync::Semaphore;
 
-use self::failures::Failures;
-use self::port::ClusterPort;
-use self::scrape::Scrapes;
-use self::watch::{Changes, Follower};
+use self::changes::watch::{Changes, Follower};
+use self::cluster_handle::ClusterPort;
+use self::metrics_cache::Scrapes;
+use self::security::token_throttle::Failures;
 use crate::clock::Clock;
 use crate::events::Journal;
 use crate::listener::Banned;
@@ -104,11 +91,11 @@ pub struct AdminApi {
     pub(crate) health: NodeHealth,
     pub(crate) scrapes: Scrapes,
     banned: Banned,
-    tokens: caller::Tokens,
+    tokens: security::authn::Tokens,
     pub(crate) failures: Failures,
     pub(crate) builds: Arc<Semaphore>,
     pub(crate) watchers: Arc<Semaphore>,
-    pub(crate) watch_pace: watch::Pace,
+    pub(crate) watch_pace: changes::watch::Pace,
     /// Must be run by the owner of the API, or watches report no changes.
     pub follower: Arc<Follower>,
 }
@@ -126,21 +113,21 @@ impl AdminApi {
             health: parts.health,
             scrapes: Scrapes::default(),
             banned: parts.banned,
-            tokens: caller::Tokens::default(),
+            tokens: security::authn::Tokens::default(),
             failures: Failures::default(),
             builds: Arc::new(Semaphore::new(limits::BUILDS_MAX)),
             watchers: Arc::new(Semaphore::new(limits::WATCHERS_MAX)),
-            watch_pace: watch::Pace::default(),
+            watch_pace: changes::watch::Pace::default(),
         })
     }
 
-    /// The routes, guarded. Requests must carry a [`caller::Origin`] as extension, or they are refused.
+    /// The routes, guarded. Requests must carry a [`security::authn::Origin`] as extension, or they are refused.
     pub fn router(self: &Arc<Self>) -> axum::Router {
         routes::router(self.clone())
     }
 
     /// Why requests from there are refused just now, if they are; the local socket's never.
-    pub(crate) fn banned(&self, origin: caller::Origin) -> Option<String> {
+    pub(crate) fn banned(&self, origin: security::authn::Origin) -> Option<String> {
         origin.address().and_then(|address| (self.banned)(address))
     }
 

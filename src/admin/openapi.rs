@@ -1,17 +1,18 @@
 //! OpenAPI 3.1 of the admin API, made from the same table that routes: every route brings its [`Doc`].
 //!
 //! How a document is put together is every API's own and stands in `crate::openapi`; fields of objects come from
-//! `dto::schema`, roles from `roles`.
+//! `dto::schema`, roles from `route_authz`.
 
 use serde_json::{Map, Value, json};
 
 use super::dto::schema::{self, Usage};
+use super::dto::{self};
 use super::limits::{PAGE_DEFAULT, PAGE_MAX, WAIT_SECONDS_DEFAULT, WAIT_SECONDS_MAX};
 use super::problem::ProblemKind;
-use super::roles::{self, Needs};
+use super::request::etag;
+use super::request::list_query::Takes;
 use super::routes::Route;
-use super::select::Takes;
-use super::{dto, etag};
+use super::security::route_authz::{self, Needs};
 use crate::catalog::Kind;
 use crate::openapi::Document;
 pub use crate::openapi::{Doc, fields, list, named, of_type};
@@ -127,7 +128,7 @@ fn operation(route: &Route) -> Value {
         "revision" => json!({ "type": "integer", "minimum": 0 }),
         _ => json!({ "type": "string", "minLength": 1 }),
     });
-    match roles::needs(route.method, &route.path) {
+    match route_authz::needs(route.method, &route.path) {
         Some(Needs::Role(role)) => operation["x-role"] = role.as_str().into(),
         Some(Needs::Nothing) => operation["security"] = json!([]),
         None => {}
@@ -226,7 +227,7 @@ mod tests {
                 methods.map(|method| (method.to_ascii_uppercase(), path.clone()))
             })
             .collect();
-        let rows: BTreeSet<_> = roles::table()
+        let rows: BTreeSet<_> = route_authz::table()
             .iter()
             .map(|row| (row.0.to_owned(), row.1.clone()))
             .collect();
@@ -237,6 +238,6 @@ mod tests {
     fn every_reference_leads_somewhere_and_every_operation_has_its_own_id() {
         let document = document(&routes::all());
         let (complaints, operations) = crate::openapi::look_through(&document);
-        assert_eq!((complaints, operations), (Vec::new(), roles::table().len()));
+        assert_eq!((complaints, operations), (Vec::new(), route_authz::table().len()));
     }
 }

@@ -2,7 +2,7 @@
 
 use argosy_cluster::NodeError;
 
-use super::port::ClusterPort;
+use super::cluster_handle::ClusterPort;
 use crate::catalog::{Expected, Kind, Object, ObjectKey, Secret, Spec, Transaction, View};
 
 /// Why the secrets of an object could not be resealed.

@@ -13,7 +13,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{Semaphore, mpsc, watch};
 
-use super::caller::Origin;
+use super::security::authn::Origin;
 use super::{connection, limits};
 use crate::listener::{Accepted, AdmissionPolicy, PermitLimits, Security, Serve, ServeError, Serving, TlsSource};
 

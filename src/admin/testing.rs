@@ -14,11 +14,11 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use zeroize::Zeroizing;
 
-use super::caller::Origin;
+use super::cluster_handle::ClusterPort;
 use super::peers::{EnforcementReport, Peers};
-use super::port::ClusterPort;
+use super::security::authn::Origin;
 use super::{AdminApi, AdminParts, NodeHealth, Readiness};
-use crate::auth::bans::Bans;
+use crate::auth::lockout::bans::Bans;
 use crate::catalog::{Catalog, Command, Outcome, View, history};
 use crate::clock::{Clock, UnixMillis};
 use crate::events::Journal;

@@ -1,6 +1,6 @@
 //! Allowed hours: whether a moment lies within them, in the time zone that they name. Pure but for the zone's rules.
 //!
-//! Ending what runs over is left to `judge`'s callers.
+//! Ending what runs over is left to `revalidate`'s callers.
 
 use crate::catalog::Hours;
 use crate::clock::UnixMillis;

@@ -8,10 +8,9 @@ use russh::keys::ssh_key::{LineEnding, PrivateKey};
 use russh::keys::{Algorithm, EcdsaCurve, HashAlg, PublicKey};
 use zeroize::Zeroizing;
 
-use super::algorithms::DSA;
 use super::limits::{RSA_BITS_MAX, RSA_BITS_MIN};
-use super::password::RandomError;
-use super::password::random;
+use super::password::{RandomError, random};
+use super::ssh_algorithms::DSA;
 use crate::catalog::limits::{KEY_BYTES_MAX, TEXT_BYTES_MAX};
 
 /// An unacceptable SSH public key.

@@ -2,25 +2,23 @@
 //!
 //! What a principal may do is left to `access`; how a proof is carried, to `protocols`.
 
-pub mod algorithms;
-pub mod bans;
+mod bounded_map;
 mod certificates;
-pub mod change;
 mod client_certificates;
-pub mod delay;
 pub mod host_identity;
 mod hours;
-pub mod judge;
 pub mod keys;
 pub mod limits;
-pub mod own;
+pub mod lockout;
+mod methods;
 pub mod password;
+mod password_cache;
+pub mod password_change;
+pub mod password_policy;
 mod pool;
-mod proofs;
-pub mod rules;
-mod table;
-pub mod throttle;
-mod verified;
+pub mod revalidate;
+pub mod self_service;
+pub mod ssh_algorithms;
 
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
@@ -35,21 +33,21 @@ use crate::clock::{Clock, UnixMillis};
 use crate::ids::Name;
 use crate::session::{Credential, Principal};
 
-pub use bans::{Bans, LatestBans};
 pub use certificates::SshSignatureError;
-pub use change::{Beside, ChangeOwnAccount, NotChanged, NotWritten, OwnChange, PasswordOutcome};
 pub use host_identity::{HostIdentity, host_certificate_end, parse_host_certificate};
 pub use hours::HoursError;
-pub use judge::{judge_among, revalidate_session};
 pub use keys::{generate_host_key, parse_public_key, parse_users_key};
-pub use own::{NewKey, NewToken, SelfServiceError};
+pub use lockout::bans::{Bans, LatestBans};
+pub use methods::{Joined, Missing};
 pub use password::hash_password;
-pub use proofs::{Joined, Missing};
+pub use password_change::{Beside, ChangeOwnAccount, NotChanged, NotWritten, OwnChange, PasswordOutcome};
+pub use revalidate::{judge_among, revalidate_session};
+pub use self_service::{NewKey, NewToken, SelfServiceError};
 
+use bounded_map::Table;
+use lockout::throttle::{Alone, Leader, Lockout, Proof, Throttle};
+use password_cache::Verified;
 use pool::{Answer, Pool};
-use table::Table;
-use throttle::{Alone, Leader, Lockout, Proof, Throttle};
-use verified::Verified;
 
 /// The reason for a failed authentication. It is logged, but never sent to the client.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -268,8 +266,10 @@ impl Authenticator {
         let Some(confirmed) = self.inner.confirmed.get() else {
             return Ok(());
         };
-        #[cfg(feature = "planted")]
-        if crate::planted::is(crate::planted::Bug::LoginAsksTheLeader) && confirmed() > Duration::from_millis(500) {
+        #[cfg(feature = "injected-bugs")]
+        if crate::injected_bugs::is(crate::injected_bugs::Bug::LoginAsksTheLeader)
+            && confirmed() > Duration::from_millis(500)
+        {
             return Err(AuthError::Stale("no leader answers".to_owned()));
         }
         match (self.inner.views)().stale(|| confirmed()) {
@@ -398,7 +398,7 @@ impl Authenticator {
                 hash_digest: password::digest(&hash),
             },
         };
-        Ok(match rules::must_change(&view, &account, scene.now) {
+        Ok(match password_policy::must_change(&view, &account, scene.now) {
             None => PasswordOutcome::SignedIn(principal),
             Some(reason) => PasswordOutcome::MustChange { principal, reason },
         })

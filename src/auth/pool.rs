@@ -11,8 +11,8 @@ use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
 use zeroize::Zeroizing;
 
-use super::delay::Whose;
 use super::limits::{VERIFY_QUEUE_MAX, VERIFY_QUEUE_PER_ADDRESS_MAX, VERIFY_THREADS};
+use super::lockout::backoff::Whose;
 use super::password;
 use crate::auth::password::PasswordHashError;
 use crate::catalog::PasswordHash;

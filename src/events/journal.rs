@@ -12,11 +12,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 
-use super::files::{begin, create, files, first_number, sync_folder};
+use super::counters::Counters;
 use super::metrics::Metrics;
-use super::stamp::Stamp;
-use super::tally::Counters;
-use super::{Event, limits, line};
+use super::segments::{begin, create, files, first_number, sync_folder};
+use super::timestamp::Stamp;
+use super::{Event, json, limits};
 use crate::clock::{Clock, UnixMillis};
 
 /// Why the journal could not be opened.
@@ -135,7 +135,7 @@ impl Journal {
         }
         // All but the number is made before anybody has to wait for it.
         let now = self.inner.clock.now();
-        let rest = line::render(node, &self.inner.stamp.of(now), &event);
+        let rest = json::render(node, &self.inner.stamp.of(now), &event);
         let mut guard = self.inner.open.lock();
         let Some(open) = guard.as_mut() else { return };
         let written = match rest {
@@ -220,12 +220,12 @@ impl Open {
                 tracing::error!(%folder, %error, "the journal cannot begin a file or remove an old one, and takes more room");
             }
         }
-        #[cfg(feature = "planted")]
-        if self.next.is_multiple_of(20) && crate::planted::is(crate::planted::Bug::TornJournal) {
+        #[cfg(feature = "injected-bugs")]
+        if self.next.is_multiple_of(20) && crate::injected_bugs::is(crate::injected_bugs::Bug::TornJournal) {
             self.file.write_all(&bytes[..bytes.len() / 2])?;
         }
-        #[cfg(feature = "planted")]
-        if crate::planted::is(crate::planted::Bug::LeakDisk) {
+        #[cfg(feature = "injected-bugs")]
+        if crate::injected_bugs::is(crate::injected_bugs::Bug::LeakDisk) {
             // So much that few events show it, and no more than a small disk bears.
             let taken = self.next.min(128) * 2 * 1024 * 1024;
             rustix::fs::fallocate(&self.file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, taken)?;

@@ -2,20 +2,20 @@
 //!
 //! Metrics and handlers read the journal; nobody is called from here.
 
-mod files;
+pub mod counters;
 mod journal;
+mod json;
 pub mod limits;
-mod line;
 pub mod metrics;
-mod stamp;
-pub mod tally;
+mod segments;
+mod timestamp;
 
 use std::net::SocketAddr;
 
 use serde::Serialize;
 
+pub use counters::Counters;
 pub use journal::{Journal, JournalError};
-pub use tally::Counters;
 
 use crate::clock::UnixMillis;
 use crate::ids::{Name, SessionId};
@@ -25,7 +25,7 @@ use crate::path::VirtualPath;
 ///
 /// The variant's name in kebab case is the `event` field of the JSON line, and the variant's fields follow it. Names,
 /// fields and [numbers](Self::number) are a public interface: add new ones, but do not change existing ones.
-/// Serialize every `String` with `line::truncated`, so that a client cannot make a line arbitrarily long.
+/// Serialize every `String` with `json::truncated`, so that a client cannot make a line arbitrarily long.
 #[derive(Debug, Clone, Serialize)]
 #[serde(tag = "event", rename_all = "kebab-case")]
 #[expect(missing_docs, reason = "fields carry the names used in the journal")]
@@ -34,7 +34,7 @@ pub enum Event {
     NodeStarted { version: &'static str },
     /// The node shut down cleanly.
     NodeStopped {
-        #[serde(serialize_with = "line::truncated")]
+        #[serde(serialize_with = "json::truncated")]
         reason: String,
     },
     /// A login succeeded.
@@ -44,18 +44,18 @@ pub enum Event {
         service: Name,
         protocol: &'static str,
         method: &'static str,
-        #[serde(serialize_with = "line::display")]
+        #[serde(serialize_with = "json::display")]
         session: SessionId,
     },
     /// A login failed. `account` is the name that the client sent.
     LoginFailed {
-        #[serde(serialize_with = "line::truncated")]
+        #[serde(serialize_with = "json::truncated")]
         account: String,
         peer: SocketAddr,
         service: Name,
         protocol: &'static str,
         method: &'static str,
-        #[serde(serialize_with = "line::truncated")]
+        #[serde(serialize_with = "json::truncated")]
         reason: String,
     },
     /// A session ended.
@@ -63,9 +63,9 @@ pub enum Event {
         account: Name,
         peer: SocketAddr,
         protocol: &'static str,
-        #[serde(serialize_with = "line::display")]
+        #[serde(serialize_with = "json::display")]
         session: SessionId,
-        #[serde(serialize_with = "line::truncated")]
+        #[serde(serialize_with = "json::truncated")]
         reason: String,
         bytes_in: u64,
         bytes_out: u64,
@@ -74,21 +74,21 @@ pub enum Event {
     ConnectionRefused {
         peer: SocketAddr,
         service: Name,
-        #[serde(serialize_with = "line::truncated")]
+        #[serde(serialize_with = "json::truncated")]
         reason: String,
     },
     /// A connection was rejected because its address is banned.
     ConnectionBanned {
         peer: SocketAddr,
         service: Name,
-        #[serde(serialize_with = "line::truncated")]
+        #[serde(serialize_with = "json::truncated")]
         reason: String,
     },
     /// The catalog was changed through this node.
     CatalogChanged {
-        #[serde(serialize_with = "line::truncated")]
+        #[serde(serialize_with = "json::truncated")]
         actor: String,
-        #[serde(serialize_with = "line::truncated")]
+        #[serde(serialize_with = "json::truncated")]
         from: String,
         protocol: &'static str,
         revision: u64,
@@ -96,12 +96,12 @@ pub enum Event {
     },
     /// A change to the catalog was rejected.
     ChangeRejected {
-        #[serde(serialize_with = "line::truncated")]
+        #[serde(serialize_with = "json::truncated")]
         actor: String,
-        #[serde(serialize_with = "line::truncated")]
+        #[serde(serialize_with = "json::truncated")]
         from: String,
         protocol: &'static str,
-        #[serde(serialize_with = "line::truncated")]
+        #[serde(serialize_with = "json::truncated")]
         reason: String,
     },
     /// A join token was requested. The token itself is never recorded.
@@ -114,45 +114,45 @@ pub enum Event {
     NodeRemoved {
         #[serde(flatten)]
         request: AdminRequest,
-        #[serde(serialize_with = "line::truncated")]
+        #[serde(serialize_with = "json::truncated")]
         target: String,
     },
     /// A leadership transfer to the node `target` was requested.
     LeadershipMoved {
         #[serde(flatten)]
         request: AdminRequest,
-        #[serde(serialize_with = "line::truncated")]
+        #[serde(serialize_with = "json::truncated")]
         target: String,
     },
     /// Closing a session was requested. `target` is the node on which it was found.
     SessionCloseRequested {
         #[serde(flatten)]
         request: AdminRequest,
-        #[serde(serialize_with = "line::display")]
+        #[serde(serialize_with = "json::display")]
         session: SessionId,
         target: Option<String>,
     },
     /// An account changed one of its own credentials through this node.
     CredentialChanged {
         account: Name,
-        #[serde(flatten, serialize_with = "line::peer_and_ip")]
+        #[serde(flatten, serialize_with = "json::peer_and_ip")]
         peer: SocketAddr,
         protocol: &'static str,
         /// `password-changed`, `key-added`, `key-deleted`, `token-created` or `token-deleted`.
         change: &'static str,
         /// The key's fingerprint or the token's name. Empty for the password.
-        #[serde(serialize_with = "line::truncated")]
+        #[serde(serialize_with = "json::truncated")]
         subject: String,
         revision: u64,
     },
     /// A change may or may not have been committed. If it was, it appears in the catalog's history.
     ChangeOutcomeUnknown {
-        #[serde(serialize_with = "line::truncated")]
+        #[serde(serialize_with = "json::truncated")]
         actor: String,
-        #[serde(serialize_with = "line::truncated")]
+        #[serde(serialize_with = "json::truncated")]
         from: String,
         protocol: &'static str,
-        #[serde(serialize_with = "line::truncated")]
+        #[serde(serialize_with = "json::truncated")]
         reason: String,
     },
     /// A port was opened.
@@ -161,31 +161,31 @@ pub enum Event {
     ServiceClosed {
         service: Name,
         address: SocketAddr,
-        #[serde(serialize_with = "line::truncated")]
+        #[serde(serialize_with = "json::truncated")]
         reason: String,
     },
     /// A port could not be opened.
     ServiceFailed {
         service: Name,
         address: SocketAddr,
-        #[serde(serialize_with = "line::truncated")]
+        #[serde(serialize_with = "json::truncated")]
         reason: String,
     },
     /// This node started enforcing a ban. `target` is a network or an account.
     BanStarted {
         ban: Name,
-        #[serde(serialize_with = "line::truncated")]
+        #[serde(serialize_with = "json::truncated")]
         target: String,
-        #[serde(serialize_with = "line::truncated")]
+        #[serde(serialize_with = "json::truncated")]
         reason: String,
-        #[serde(serialize_with = "line::optional_rfc3339")]
+        #[serde(serialize_with = "json::optional_rfc3339")]
         until: Option<UnixMillis>,
         automatic: bool,
     },
     /// This node stopped enforcing a ban.
     BanEnded {
         ban: Name,
-        #[serde(serialize_with = "line::truncated")]
+        #[serde(serialize_with = "json::truncated")]
         target: String,
         reason: &'static str,
     },
@@ -196,24 +196,24 @@ pub enum Event {
         /// The name of the certificate, host key or authority in the catalog.
         name: Name,
         /// The certificate's subject, or the key ID of an SSH host certificate.
-        #[serde(serialize_with = "line::truncated")]
+        #[serde(serialize_with = "json::truncated")]
         subject: String,
-        #[serde(serialize_with = "line::rfc3339")]
+        #[serde(serialize_with = "json::rfc3339")]
         not_after: UnixMillis,
         days: u32,
     },
     /// A CRL could not be fetched or was invalid. Recorded once until a fetch succeeds.
     RevocationFetchFailed {
         authority: Name,
-        #[serde(serialize_with = "line::truncated")]
+        #[serde(serialize_with = "json::truncated")]
         url: String,
-        #[serde(serialize_with = "line::truncated")]
+        #[serde(serialize_with = "json::truncated")]
         reason: String,
     },
     /// A storage failed. Recorded once until it recovers.
     StorageUnhealthy {
         storage: Name,
-        #[serde(serialize_with = "line::truncated")]
+        #[serde(serialize_with = "json::truncated")]
         reason: String,
     },
     /// An unhealthy storage accepted an upload, or its missing root reappeared.
@@ -221,26 +221,26 @@ pub enum Event {
     // Every node records the following cluster events as it observes them.
     /// A node joined the cluster as a learner.
     NodeAdmitted {
-        #[serde(serialize_with = "line::truncated")]
+        #[serde(serialize_with = "json::truncated")]
         target: String,
         target_id: u64,
         address: SocketAddr,
     },
     /// A learner caught up and became a voter.
     NodePromoted {
-        #[serde(serialize_with = "line::truncated")]
+        #[serde(serialize_with = "json::truncated")]
         target: String,
         target_id: u64,
     },
     /// A node left the cluster.
     NodeLeft {
-        #[serde(serialize_with = "line::truncated")]
+        #[serde(serialize_with = "json::truncated")]
         target: String,
         target_id: u64,
     },
     /// A leader was elected, possibly the same node again.
     LeaderChanged {
-        #[serde(serialize_with = "line::truncated")]
+        #[serde(serialize_with = "json::truncated")]
         leader: String,
         term: u64,
     },
@@ -250,10 +250,10 @@ pub enum Event {
     QuorumRegained { millis: u64 },
     /// A request to join the cluster was rejected. `name` is the name that the peer sent.
     JoinRefused {
-        #[serde(serialize_with = "line::truncated")]
+        #[serde(serialize_with = "json::truncated")]
         name: String,
         peer: SocketAddr,
-        #[serde(serialize_with = "line::truncated")]
+        #[serde(serialize_with = "json::truncated")]
         reason: String,
     },
     /// An operation on a file or folder. Its [`FileVerb`] supplies the event's name and number.
@@ -308,9 +308,9 @@ pub enum EventOutcome {
     /// The server reported no error.
     Success,
     /// A permission, restriction or limit did not allow the operation.
-    Denied(#[serde(serialize_with = "line::truncated")] String),
+    Denied(#[serde(serialize_with = "json::truncated")] String),
     /// The operation failed for any other reason, such as a missing file or a full disk.
-    Error(#[serde(serialize_with = "line::truncated")] String),
+    Error(#[serde(serialize_with = "json::truncated")] String),
 }
 
 impl EventOutcome {
@@ -329,10 +329,10 @@ impl EventOutcome {
 #[serde(tag = "protocol", rename = "admin")]
 pub struct AdminRequest {
     /// The administrator or API token.
-    #[serde(serialize_with = "line::truncated")]
+    #[serde(serialize_with = "json::truncated")]
     pub actor: String,
     /// The client's address, or `local socket`.
-    #[serde(serialize_with = "line::truncated")]
+    #[serde(serialize_with = "json::truncated")]
     pub from: String,
     /// The result as far as this node knows: a request that timed out may still have taken effect.
     #[serde(flatten)]
@@ -348,19 +348,19 @@ pub struct FileOperation {
     pub account: Name,
     pub peer: SocketAddr,
     pub protocol: &'static str,
-    #[serde(serialize_with = "line::display")]
+    #[serde(serialize_with = "json::display")]
     pub session: SessionId,
     /// Bytes moved, for transfers.
     pub bytes: u64,
     /// The duration in microseconds; for a transfer, from open to close.
-    #[serde(flatten, serialize_with = "line::duration")]
+    #[serde(flatten, serialize_with = "json::duration")]
     pub duration_us: u64,
     #[serde(flatten)]
     pub outcome: EventOutcome,
-    #[serde(flatten, serialize_with = "line::path")]
+    #[serde(flatten, serialize_with = "json::path")]
     pub path: VirtualPath,
     /// The second path of a rename or hard link, or the target of a symbolic link.
-    #[serde(flatten, serialize_with = "line::target")]
+    #[serde(flatten, serialize_with = "json::target")]
     pub target: Option<VirtualPath>,
 }
 
@@ -412,4 +412,4 @@ impl From<FileVerb> for &'static str {
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
-mod frozen_tests;
+mod tests;

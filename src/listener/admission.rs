@@ -16,10 +16,10 @@ use tokio::time::Instant;
 use super::drain::{Connections, Drain};
 use super::limits::{DRAIN_GRACE, HANDSHAKE_DEADLINE, HEADER_DEADLINE};
 use super::permit::{Counted, Permit, Permits};
-use super::proxy::Claim;
-use super::refusal::{Refusal, Register};
+use super::proxy::{Claim, read};
+use super::rejections::{Refusal, Register};
 use super::stream::{Security, Stream, Unsecured, is_strangers_header};
-use super::{Accepted, AdmissionPolicy, Banned, Serve, header};
+use super::{Accepted, AdmissionPolicy, Banned, Serve};
 
 /// What all connections of a listener share.
 pub(super) struct Admission {
@@ -94,7 +94,7 @@ impl Admission {
 
     async fn serve_behind_balancer(self: Arc<Self>, mut arrival: Arrival, (permit, terms): (Permit, AdmissionPolicy)) {
         let until = arrival.at + HEADER_DEADLINE;
-        let read = header::read(&mut arrival.socket, until).await;
+        let read = read::read(&mut arrival.socket, until).await;
         let (claim, early) = match read {
             Ok(Some(read)) => read,
             Ok(None) => return,

@@ -5,11 +5,10 @@
 
 mod admission;
 mod drain;
-mod header;
 pub mod limits;
 pub mod permit;
 pub mod proxy;
-mod refusal;
+mod rejections;
 mod stream;
 pub mod tls;
 
@@ -29,16 +28,15 @@ use tokio::time::Instant;
 
 use crate::events::Journal;
 use crate::ids::Name;
-
 use admission::Admission;
 use drain::Connections;
-use refusal::Register;
+use rejections::Register;
 
 pub use admission::contains;
 pub use drain::Drain;
-pub use header::read_proxy_header;
 pub use permit::{Over, Permit, PermitLimits, Permits, network_of};
-pub use refusal::{Counts, LogLimiter, Refusal};
+pub use proxy::read::read_proxy_header;
+pub use rejections::{Counts, LogLimiter, Refusal};
 pub use stream::{ReadBeyond, Security, Stream, Unsecured, is_strangers_header};
 pub use tls::TlsSource;
 

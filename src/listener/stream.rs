@@ -18,7 +18,7 @@ use tokio_rustls::server::TlsStream;
 use super::limits::{REFUSED_BYTES_MAX, REFUSED_WAIT};
 use super::permit::Counted;
 use super::proxy::{ProxyError, V1_SIGNATURE, V2_SIGNATURE};
-use super::refusal::{Refusal, Register};
+use super::rejections::{Refusal, Register};
 
 /// How a service's connections are secured before its protocol begins.
 #[derive(Debug, Clone)]

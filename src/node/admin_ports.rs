@@ -11,8 +11,9 @@ use tokio::task::JoinHandle;
 
 use super::StartError;
 use super::supervisor::{Supervisor, WorkerKind};
+use crate::admin::security::authn;
 use crate::admin::serve::{self, AdminService};
-use crate::admin::{AdminApi, caller, limits};
+use crate::admin::{AdminApi, limits};
 use crate::catalog::Catalog;
 use crate::config::NodeConfig;
 use crate::ids::Name;
@@ -36,7 +37,7 @@ pub fn open(
     };
     let tls = certificate(cluster.clone(), names(config));
     let service = AdminService::new(admin.router(), tls, config.admin_proxy_networks.clone());
-    let name = Name::parse(caller::SERVICE_NAME)?;
+    let name = Name::parse(authn::SERVICE_NAME)?;
     let listener =
         Listener::open(config.admin_address, name, service, surroundings).map_err(|error| StartError::AdminPort {
             address: config.admin_address,

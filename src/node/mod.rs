@@ -2,26 +2,17 @@
 //!
 //! What each part does is left to its own room.
 
-mod address;
+mod accounts;
 mod admin_ports;
-mod bans;
-mod clocks;
-pub mod ends;
-mod first_state;
-mod happenings;
-mod holdings;
+pub mod cert_expiry;
+mod cluster;
+mod crl_refresh;
 pub mod limits;
+mod listeners;
 pub mod metrics;
-mod notice;
-mod open_port;
-mod own_changes;
-mod own_sessions;
-mod places;
 mod ready;
-mod reseal;
-mod revocations;
-mod seen;
-mod staged;
+mod shutdown_delay;
+mod staging_gc;
 pub mod supervisor;
 pub(crate) mod workers;
 
@@ -81,7 +72,7 @@ pub struct Node {
     cluster: Cluster<Catalog>,
     registry: Arc<Registry>,
     journal: Journal,
-    notice: Arc<notice::Notice>,
+    notice: Arc<shutdown_delay::Notice>,
     stop: watch::Sender<bool>,
     reconciler: JoinHandle<()>,
     tasks: Vec<JoinHandle<()>>,
@@ -93,7 +84,7 @@ impl Node {
     /// Starts everything, in this order: journal, cluster (state recovered from disk), files, reconciler (which opens
     /// the ports once there is something to serve), admin API. `passphrase` opens the node's key file, if it is sealed.
     pub async fn start(config: NodeConfig, passphrase: Option<Passphrase>) -> Result<Self, StartError> {
-        let clocks = clocks::Clocks::system();
+        let clocks = cluster::clock_skew::Clocks::system();
         let clock = clocks.of_cluster.clone();
         let metrics = Metrics::default();
         let journal =
@@ -108,13 +99,15 @@ impl Node {
             passphrase,
             ..StartOptions::new(config.cluster_folder(), config.peer_listen)
         };
-        let desk = bans::BanCoordinator::new(clock.clone(), config.name.clone());
+        let desk = accounts::bans::BanCoordinator::new(clock.clone(), config.name.clone());
         let peers = Peers::new(registry.clone(), enforcement.clone());
-        let peers = bans::NodePeers::new(peers, desk.clone(), journal.clone(), clocks.machine.clone());
+        let peers = accounts::bans::NodePeers::new(peers, desk.clone(), journal.clone(), clocks.machine.clone());
         let cluster = Cluster::<Catalog>::start(options, peers).await?;
         desk.open(cluster.clone());
-        registry.places().led(Arc::new(places::PlacesLeader(cluster.clone())));
-        if let Some(advice) = address::unknown(config.peer_address, &cluster.status()) {
+        registry
+            .places()
+            .led(Arc::new(accounts::session_slots::PlacesLeader(cluster.clone())));
+        if let Some(advice) = cluster::address::unknown(config.peer_address, &cluster.status()) {
             tracing::error!("{advice}");
         }
         let view: ViewSource = {
@@ -123,9 +116,9 @@ impl Node {
         };
 
         let vfs = Vfs::new(view.clone(), clock.clone(), journal.clone(), cluster.id().0);
-        let leader = Arc::new(bans::DeskLeader(desk));
+        let leader = Arc::new(accounts::bans::DeskLeader(desk));
         let authenticator = Authenticator::led(view.clone(), clock.clone(), leader)?;
-        authenticator.change_accounts_through(Arc::new(own_changes::OwnChanges {
+        authenticator.change_accounts_through(Arc::new(accounts::self_service::OwnChanges {
             cluster: cluster.clone(),
             clock: clock.clone(),
             journal: journal.clone(),
@@ -142,12 +135,12 @@ impl Node {
             counts: Arc::new(Counts::new(&metrics)),
             banned: banned.clone(),
         };
-        let holdings = Arc::new(holdings::LockService {
+        let holdings = Arc::new(accounts::lock_service::LockService {
             cluster: cluster.clone(),
             views: view.clone(),
             clock: clock.clone(),
-            untold: holdings::PendingSignOuts::default(),
-            under_way: holdings::InFlight::default(),
+            untold: accounts::lock_service::PendingSignOuts::default(),
+            under_way: accounts::lock_service::InFlight::default(),
         });
         let node = protocols::ServiceContext {
             name: config.name.clone(),
@@ -160,13 +153,13 @@ impl Node {
             secret: shared_secret(&cluster),
             locks: holdings.clone(),
             ended: holdings.clone(),
-            own_sessions: Arc::new(own_sessions::SessionsEverywhere {
+            own_sessions: Arc::new(accounts::account_sessions::SessionsEverywhere {
                 cluster: cluster.clone(),
             }),
         };
         let (alive, until_dropped) = watch::channel(false);
         let sweeper = Arc::new(protocols::http::Sweeper::default());
-        let opener = open_port::PortOpener::new(node, surroundings.clone(), sweeper.clone());
+        let opener = listeners::PortOpener::new(node, surroundings.clone(), sweeper.clone());
         supervisor.spawn(
             "http-sessions",
             WorkerKind::Housekeeping,
@@ -202,7 +195,7 @@ impl Node {
         let reconciler = workers::start_reconcilers(&supervisor, reconciler, prepare, stopped.clone());
 
         export_state(&metrics, &cluster, &registry, &vfs, &enforced_now, &clocks);
-        let notice = Arc::new(notice::Notice::new(config.shutdown_delay));
+        let notice = Arc::new(shutdown_delay::Notice::new(config.shutdown_delay));
         let admin = AdminApi::new(AdminParts {
             cluster: Arc::new(cluster.clone()),
             registry: registry.clone(),
@@ -298,14 +291,14 @@ impl Node {
 }
 
 /// Does what must happen before the first port opens.
-async fn prepare_services(cluster: Cluster<Catalog>, vfs: Vfs, clocks: clocks::Clocks, stop: StopSignal) {
+async fn prepare_services(cluster: Cluster<Catalog>, vfs: Vfs, clocks: cluster::clock_skew::Clocks, stop: StopSignal) {
     let synchronize = async {
-        first_state::wait(&cluster).await;
+        cluster::initial_sync::wait(&cluster).await;
         // Do not authenticate clients or make changes with a clock that the other nodes know to be wrong.
         clocks.look(&cluster).await;
     };
     until_stopped(stop, synchronize).await;
-    staged::clean_at_start(&vfs).await;
+    staging_gc::clean_at_start(&vfs).await;
 }
 
 /// Whom the listeners turn away.
@@ -321,7 +314,11 @@ fn banned(view: &ViewSource, clock: &Clock) -> Banned {
 }
 
 /// What other members are told of the reconciler's work.
-fn enforcement(enforced: watch::Receiver<Enforced>, clocks: clocks::Clocks, supervisor: Supervisor) -> Enforcement {
+fn enforcement(
+    enforced: watch::Receiver<Enforced>,
+    clocks: cluster::clock_skew::Clocks,
+    supervisor: Supervisor,
+) -> Enforcement {
     Arc::new(move || {
         let now = enforced.borrow();
         let failures = now
@@ -397,7 +394,7 @@ fn export_state(
     registry: &Arc<Registry>,
     vfs: &Vfs,
     enforced: &watch::Receiver<Enforced>,
-    clocks: &clocks::Clocks,
+    clocks: &cluster::clock_skew::Clocks,
 ) {
     let (cluster, registry, vfs) = (cluster.clone(), registry.clone(), vfs.clone());
     let (enforced, clocks) = (enforced.clone(), clocks.clone());
@@ -408,8 +405,8 @@ fn export_state(
         metrics::enforcement(samples, &enforced.borrow());
         metrics::sessions(samples, registry.list().iter().map(|session| session.protocol()));
         metrics::storages(samples, view.storages.keys(), |name| unhealthy.contains(name));
-        bans::report_metrics(samples, &view, clocks.of_cluster.now());
-        ends::report_metrics(samples, &view);
+        accounts::bans::report_metrics(samples, &view, clocks.of_cluster.now());
+        cert_expiry::report_metrics(samples, &view);
         clocks.report_metrics(samples);
     });
 }

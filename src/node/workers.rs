@@ -7,12 +7,14 @@ use argosy_cluster::Cluster;
 use tokio::sync::{OnceCell, watch};
 use tokio::task::JoinHandle;
 
-use super::clocks::Clocks;
-use super::holdings::{self, LockService};
-use super::revocations::Revocations;
+use super::accounts::lock_service::{self, LockService};
+use super::accounts::{bans, last_used, session_slots};
+use super::cluster::clock_skew::Clocks;
+use super::cluster::{cluster_events, reseal};
+use super::crl_refresh::Revocations;
+use super::staging_gc;
 use super::supervisor::WorkerKind::{Essential, Housekeeping};
 use super::supervisor::{StopSignal, Supervisor};
-use super::{bans, happenings, places, reseal, seen, staged};
 use crate::catalog::Catalog;
 use crate::events::Journal;
 use crate::reconcile::{Enforced, Reconciler};
@@ -35,7 +37,7 @@ pub struct WorkerContext {
 /// Starts the housekeeping workers and returns them in the order in which shutdown waits for them.
 pub fn start_housekeeping(supervisor: &Supervisor, context: WorkerContext, stop: StopSignal) -> Vec<JoinHandle<()>> {
     // Survives restarts, so that a restart does not make the cleanup trust a clock that has jumped ahead.
-    let ages = staged::Ages::new(context.clocks.of_cluster.now(), Instant::now());
+    let ages = staging_gc::Ages::new(context.clocks.of_cluster.now(), Instant::now());
     let ages = Arc::new(parking_lot::Mutex::new(ages));
     let mut workers = Spawner {
         supervisor,
@@ -44,9 +46,11 @@ pub fn start_housekeeping(supervisor: &Supervisor, context: WorkerContext, stop:
         tasks: Vec::new(),
     };
     workers.spawn("clock-skew", |cx, stop| cx.clocks.run(cx.cluster, stop));
-    workers.spawn("session-slots", |cx, stop| places::tell(cx.cluster, cx.registry, stop));
+    workers.spawn("session-slots", |cx, stop| {
+        session_slots::tell(cx.cluster, cx.registry, stop)
+    });
     workers.spawn("last-used", |cx, stop| {
-        seen::run(cx.cluster, cx.registry, cx.clocks.of_cluster, cx.node, stop)
+        last_used::run(cx.cluster, cx.registry, cx.clocks.of_cluster, cx.node, stop)
     });
     workers.spawn("reseal", |cx, stop| {
         reseal::run(cx.cluster, cx.clocks.of_cluster, cx.node, stop)
@@ -55,17 +59,17 @@ pub fn start_housekeeping(supervisor: &Supervisor, context: WorkerContext, stop:
         Revocations::new(cx.cluster, cx.clocks.of_cluster, cx.journal, &cx.node).run(stop)
     });
     workers.spawn("cluster-events", |cx, stop| {
-        happenings::record(cx.cluster, cx.journal, cx.enforced, stop)
+        cluster_events::record(cx.cluster, cx.journal, cx.enforced, stop)
     });
     workers.spawn("lock-expiry", |cx, stop| {
-        holdings::forget_ended(cx.cluster, cx.clocks.of_cluster, cx.node, stop)
+        lock_service::forget_ended(cx.cluster, cx.clocks.of_cluster, cx.node, stop)
     });
-    workers.spawn("sign-out-retry", |cx, stop| holdings::tell_ended(cx.holdings, stop));
+    workers.spawn("sign-out-retry", |cx, stop| lock_service::tell_ended(cx.holdings, stop));
     workers.spawn("ban-expiry", |cx, stop| {
         bans::remove_ended(cx.cluster, cx.clocks.of_cluster, cx.node, stop)
     });
     workers.spawn("staging-gc", move |cx, stop| {
-        staged::clean(cx.vfs, cx.cluster, cx.clocks, ages.clone(), stop)
+        staging_gc::clean(cx.vfs, cx.cluster, cx.clocks, ages.clone(), stop)
     });
     workers.tasks
 }

@@ -2,16 +2,15 @@
 //!
 //! What may be done is decided behind `vfs`; a protocol never knows another, but ssh, which hosts sftp and scp.
 
-mod below;
-pub mod failed;
+pub mod account_sessions;
+pub mod context;
+pub mod error_log;
 pub mod ftp;
-pub mod held;
 pub mod http;
-pub mod node;
-pub mod own_sessions;
+pub mod locks;
 pub mod scp;
 pub mod sftp;
 pub mod ssh;
 pub mod tree;
 
-pub use node::ServiceContext;
+pub use context::ServiceContext;

@@ -7,7 +7,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::limits::{EXPIRY_DAYS, EXPIRY_LOOK_EVERY};
-use crate::auth;
 use crate::catalog::View;
 use crate::clock::{Clock, UnixMillis};
 use crate::events::{Event, Journal};
@@ -111,7 +110,11 @@ fn items(view: &View) -> BTreeSet<Item> {
         }));
     }
     for (name, object) in &view.host_keys {
-        let end = object.spec.certificate.as_deref().and_then(auth::host_certificate_end);
+        let end = object
+            .spec
+            .certificate
+            .as_deref()
+            .and_then(crate::auth::host_certificate_end);
         items.extend(end.map(|(subject, ends)| Item {
             what: "host-certificate",
             name: name.clone(),

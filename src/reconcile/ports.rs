@@ -180,8 +180,8 @@ impl Ports {
     fn wanted(&mut self, view: &View, opened: &Opened<'_>) -> BTreeMap<Name, Wanted> {
         let mut wanted = BTreeMap::new();
         for (name, object) in &view.services {
-            #[cfg(feature = "planted")]
-            if object.spec.kind == ServiceKind::Ftps && crate::planted::is_late(object.changed_at.0) {
+            #[cfg(feature = "injected-bugs")]
+            if object.spec.kind == ServiceKind::Ftps && crate::injected_bugs::is_late(object.changed_at.0) {
                 continue;
             }
             let Some(address) = object.spec.endpoint(&self.node, self.service_address) else {

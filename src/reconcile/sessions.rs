@@ -7,7 +7,6 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::limits;
-use crate::auth;
 use crate::catalog::{View, ViewSource};
 use crate::clock::Clock;
 use crate::session::{CloseReason, Registry};
@@ -50,10 +49,10 @@ impl Sessions {
     }
 
     /// Closes every session for a while after a host key was changed.
-    #[cfg(feature = "planted")]
+    #[cfg(feature = "injected-bugs")]
     fn drop_at_new_keys(&self, view: &View) {
         static SEEN: parking_lot::Mutex<(u64, Option<Instant>)> = parking_lot::Mutex::new((0, None));
-        if !crate::planted::is(crate::planted::Bug::DropAtNewKeys) {
+        if !crate::injected_bugs::is(crate::injected_bugs::Bug::DropAtNewKeys) {
             return;
         }
         let newest = view.host_keys.iter().map(|(_, key)| key.revision).max().unwrap_or(0);
@@ -70,16 +69,16 @@ impl Sessions {
 
     /// Judges all sessions once. A grant that was taken away ends nothing here: the Vfs asks at each operation.
     pub fn pass(&self, view: &View) {
-        #[cfg(feature = "planted")]
-        if crate::planted::is(crate::planted::Bug::ForgetEviction) {
+        #[cfg(feature = "injected-bugs")]
+        if crate::injected_bugs::is(crate::injected_bugs::Bug::ForgetEviction) {
             return;
         }
-        #[cfg(feature = "planted")]
+        #[cfg(feature = "injected-bugs")]
         self.drop_at_new_keys(view);
         let now = self.clock.now();
-        let bans = auth::Bans::of(view);
+        let bans = crate::auth::Bans::of(view);
         for session in self.registry.list() {
-            if let Err(reason) = auth::judge_among(&bans, view, &session, &self.node, now) {
+            if let Err(reason) = crate::auth::judge_among(&bans, view, &session, &self.node, now) {
                 // A service that was switched off gives its sessions time; `ports` drains them.
                 if reason == CloseReason::ServiceOff && view.services.contains_key(&session.service) {
                     continue;

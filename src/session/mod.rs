@@ -3,7 +3,7 @@
 //! Proving who somebody is, is left to `auth`; deciding that a session must end, to `reconcile`.
 
 mod credential;
-pub mod places;
+pub mod slots;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 pub mod testing;
@@ -206,7 +206,7 @@ pub struct NewSession {
     /// Now.
     pub started_at: UnixMillis,
     /// The account's own limit; `None`: as many as leave some to [others](is_for_others). The registry knows of this node's
-    /// sessions alone: over all nodes [`places`] counts.
+    /// sessions alone: over all nodes [`slots`] counts.
     pub account_max: Option<u32>,
     /// The most sessions of the service on this node.
     pub service_max: u32,
@@ -250,7 +250,7 @@ pub struct Registry {
     begun: AtomicU64,
     /// Accounts of sessions that ended since [`Registry::take_used`]; at most [`USED_MAX`].
     used: Mutex<BTreeSet<Name>>,
-    places: places::Places,
+    places: slots::Places,
 }
 
 /// Holds a session in its registry; dropping it takes the session out.
@@ -327,7 +327,7 @@ impl Registry {
             place: OnceLock::new(),
         });
         live.insert(id, session.clone());
-        #[cfg(feature = "planted")]
+        #[cfg(feature = "injected-bugs")]
         leak();
         self.begun.fetch_add(1, Ordering::Relaxed);
         Ok(Registered {
@@ -374,9 +374,9 @@ impl Registry {
 }
 
 /// Leaves behind what a session took.
-#[cfg(feature = "planted")]
+#[cfg(feature = "injected-bugs")]
 fn leak() {
-    use crate::planted::{Bug, is};
+    use crate::injected_bugs::{Bug, is};
     if is(Bug::LeakHandles) {
         (0..4).for_each(|_| std::mem::forget(std::fs::File::open("/dev/null")));
     }

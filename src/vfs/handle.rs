@@ -8,12 +8,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::Either;
 
+use super::audit::in_event;
 use super::file::OpenFileInner;
-use super::pace::Direction;
-use super::right::CachedPermission;
-use super::telling::in_event;
-use super::writes::Writes;
-use super::{AttributeChange, Attributes, Chunk, Condition, VfsError, cached};
+use super::handle_authz::CachedPermission;
+use super::rate_limit::Direction;
+use super::write_queue::Writes;
+use super::{AttributeChange, Attributes, Chunk, Condition, VfsError, fast_path};
 use crate::events::FileVerb;
 
 /// An open file. Dropping it without [`commit`](Self::commit) interrupts an upload: nothing is published; a download
@@ -205,7 +205,7 @@ impl OpenFile {
     pub fn publish(mut self) -> impl Future<Output = Result<Option<Attributes>, VfsError>> + Send + 'static {
         let ending = match self.core.take() {
             None => Either::Left(ready(Err(VfsError::NotFound))),
-            Some(core) if cached::ends_at_once(&core) => Either::Left(ready(core.commit())),
+            Some(core) if fast_path::ends_at_once(&core) => Either::Left(ready(core.commit())),
             Some(core) => {
                 let pool = core.asker.inner.pool(&core.place.storage);
                 let takes_turns = core
@@ -233,7 +233,7 @@ impl OpenFile {
 impl Drop for OpenFile {
     fn drop(&mut self) {
         if let Some(core) = self.core.take() {
-            if cached::drops_at_once(&core) {
+            if fast_path::drops_at_once(&core) {
                 return;
             }
             let pool = core.asker.inner.pool(&core.place.storage);

@@ -10,10 +10,10 @@ use parking_lot::Mutex;
 use rustix::fs::{Dir, OFlags};
 use rustix::io::Errno;
 
+use super::handle_limits::OpenSlot;
 use super::limits::ENTRIES_MAX;
 use super::local::{is_staging, map_errno, state_at};
 use super::resolve::{MountRelation, MountedPath, OpContext, ResolvedPath, standing};
-use super::slots::OpenSlot;
 use super::staged::{Folder, partial};
 use super::{Attributes, Entry, FileType, VfsError};
 use crate::access::Access;

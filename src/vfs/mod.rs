@@ -18,37 +18,37 @@
 //!   page cache; on this machine's own file systems looks at and opens of what was looked up before; and small uploads
 //!   to a file system that is nothing but memory.
 
+mod audit;
 mod buffers;
-mod cached;
 mod case;
-mod change;
-mod contents;
+mod fast_path;
 mod file;
 mod handle;
+mod handle_authz;
+mod handle_limits;
+mod hash_copy;
 mod health;
 pub mod limits;
 mod listing;
 mod local;
-mod looks;
-mod notes;
+mod ls_format;
 mod open;
-mod pace;
+mod path_ops;
 mod permissions;
-mod pieces;
 mod pool;
-mod relocate;
+mod rate_limit;
+mod rename_link;
 mod resolve;
-mod right;
-mod slots;
+mod resumable;
 mod staged;
-mod steps;
 mod sync;
-mod telling;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
 mod types;
-mod writes;
+mod write_queue;
+mod written_ranges;
+mod xattrs;
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -65,26 +65,26 @@ use crate::ids::Name;
 use crate::path::VirtualPath;
 use crate::session::Session;
 
+use audit::in_event;
 use case::Case;
+use handle_limits::Slots;
 use health::Health;
 pub use listing::Listing;
 use listing::Reader;
 use local::Faults;
-use pace::RateLimiter;
 use pool::{Pool, Pools};
+use rate_limit::RateLimiter;
 use resolve::{MountRelation, OpContext};
-use slots::Slots;
-use staged::held::UploadRegistry;
-use telling::in_event;
+use staged::registry::UploadRegistry;
 
 pub use buffers::{Buffers, Chunk};
-pub use contents::{Hash, Hashing, RunningHash};
 pub use handle::OpenFile;
-pub use looks::{dated_line, long_line, put_name};
+pub use hash_copy::{Hash, Hashing, RunningHash};
+pub use ls_format::{dated_line, long_line, put_name};
 pub use permissions::Permissions;
+pub use resumable::{NewUpload, ResumableUpload, UploadState};
 pub use staged::clean::Cleaned;
-pub use staged::unseen::UnseenFolder;
-pub use steps::{NewUpload, ResumableUpload, UploadState};
+pub use staged::staged_dir::UnseenFolder;
 pub use types::{AttributeChange, Attributes, Condition, Entry, FileType, OpenOptions, Space, VfsError};
 
 /// The door. One per node; cheap to clone.
@@ -98,7 +98,7 @@ pub struct Vfs {
     /// Whom events name; `None`: the session's peer.
     peer: Option<SocketAddr>,
     /// The folder that is filled through it before anybody sees it.
-    unseen: Option<Arc<staged::unseen::StagedDir>>,
+    unseen: Option<Arc<staged::staged_dir::StagedDir>>,
 }
 
 struct Inner {
@@ -233,12 +233,12 @@ impl Vfs {
             };
         };
         asker.may_look(path)?;
-        if let Some(spot) = cached::spot(&asker, &place, false) {
-            return change::attributes_at(&asker, &spot);
+        if let Some(spot) = fast_path::spot(&asker, &place, false) {
+            return path_ops::attributes_at(&asker, &spot);
         }
         let job_place = place.clone();
         asker
-            .run(&place, move |asker| change::attributes(asker, job_place, follow))
+            .run(&place, move |asker| path_ops::attributes(asker, job_place, follow))
             .await
     }
 
@@ -302,7 +302,7 @@ impl Vfs {
         let slot = asker.inner.slots.take(&asker.session)?;
         let reads = options.only_reads();
         if (reads || options.begins_anew())
-            && let Some(spot) = cached::spot(asker, &place, reads)
+            && let Some(spot) = fast_path::spot(asker, &place, reads)
             && (reads || spot.root.is_in_memory())
         {
             return open::open_at(asker, spot, options, slot).map(OpenFile::new);
@@ -339,7 +339,7 @@ impl Vfs {
     ) -> Result<(), VfsError> {
         let asker = self.asker(session);
         let change = change.clone();
-        let job = move |asker: &OpContext, place| change::set_attributes(asker, place, &change, follow);
+        let job = move |asker: &OpContext, place| path_ops::set_attributes(asker, place, &change, follow);
         // Write alone allows it on the session's own upload; which one is needed shows on the disk.
         let either = [Operation::SetAttributes, Operation::Write];
         let tell = in_event(FileVerb::AttributesSet, path, None);
@@ -354,7 +354,7 @@ impl Vfs {
         mode: Option<u32>,
     ) -> Result<(), VfsError> {
         let asker = self.asker(session);
-        let job = move |asker: &OpContext, place| change::make_folder(asker, place, mode);
+        let job = move |asker: &OpContext, place| path_ops::make_folder(asker, place, mode);
         let tell = in_event(FileVerb::FolderCreated, path, None);
         Self::change_one(&asker, [Operation::MakeFolder], path, job, tell).await
     }
@@ -363,14 +363,14 @@ impl Vfs {
     pub async fn remove_folder(&self, session: &Arc<Session>, path: &VirtualPath) -> Result<(), VfsError> {
         let asker = self.asker(session);
         let tell = in_event(FileVerb::FolderRemoved, path, None);
-        Self::change_one(&asker, [Operation::RemoveFolder], path, change::remove_folder, tell).await
+        Self::change_one(&asker, [Operation::RemoveFolder], path, path_ops::remove_folder, tell).await
     }
 
     /// Removes a file or a link.
     pub async fn remove(&self, session: &Arc<Session>, path: &VirtualPath) -> Result<(), VfsError> {
         let asker = self.asker(session);
         let tell = in_event(FileVerb::Deleted, path, None);
-        Self::change_one(&asker, [Operation::Delete], path, change::remove, tell).await
+        Self::change_one(&asker, [Operation::Delete], path, path_ops::remove, tell).await
     }
 
     /// Moves; without `overwrite` an existing target is left alone and the answer is [`VfsError::Exists`]. With it,
@@ -384,7 +384,7 @@ impl Vfs {
     ) -> Result<(), VfsError> {
         let asker = self.asker(session);
         let rights = (Operation::Rename, Operation::Rename);
-        let job = move |asker: &OpContext, from, to| relocate::rename(asker, from, to, overwrite);
+        let job = move |asker: &OpContext, from, to| rename_link::rename(asker, from, to, overwrite);
         let tell = in_event(FileVerb::Renamed, from, Some(to));
         Self::change_two(&asker, rights, (from, to), job, tell).await
     }
@@ -395,7 +395,7 @@ impl Vfs {
         let asker = self.asker(session);
         let (text, at) = (Bytes::copy_from_slice(target), link.clone());
         let sent = text.clone();
-        let job = move |asker: &OpContext, place| relocate::make_link(asker, &text, place);
+        let job = move |asker: &OpContext, place| rename_link::make_link(asker, &text, place);
         let tell = move |asker: &OpContext, result: Result<VirtualPath, VfsError>| {
             let folder = result.as_ref().unwrap_or(&at).parent();
             let target = VirtualPath::resolve(&folder.unwrap_or_else(VirtualPath::root), &sent).ok();
@@ -414,7 +414,7 @@ impl Vfs {
         let asker = self.asker(session);
         let rights = (Operation::Links, Operation::Links);
         let tell = in_event(FileVerb::Linked, existing, Some(link));
-        Self::change_two(&asker, rights, (existing, link), relocate::make_hard_link, tell).await
+        Self::change_two(&asker, rights, (existing, link), rename_link::make_hard_link, tell).await
     }
 
     /// Where a symbolic link points, as relative text. Allowed as [`attributes`](Self::attributes) is.
@@ -424,7 +424,7 @@ impl Vfs {
         asker.may_look(path)?;
         let job_place = place.clone();
         asker
-            .run(&place, move |asker| relocate::read_link(asker, job_place))
+            .run(&place, move |asker| rename_link::read_link(asker, job_place))
             .await
     }
 

@@ -7,16 +7,16 @@ use std::sync::Arc;
 
 use rustix::fs::OFlags;
 
-use super::cached::READING;
-use super::change::refuse_mounts_at;
+use super::fast_path::READING;
 use super::file::{Counts, OpenFileInner};
+use super::handle_authz::CachedPermission;
+use super::handle_limits::OpenSlot;
 use super::limits::{ATTEMPTS_MAX, UPLOAD_DESCRIPTORS};
 use super::local::{self, FileState, FsKind, check_reserve, map_errno, state_of};
+use super::path_ops::refuse_mounts_at;
 use super::resolve::{MountedPath, OpContext, ResolvedPath};
-use super::right::CachedPermission;
-use super::slots::OpenSlot;
-use super::staged::{Stage, Staged, Steps, copy, partial};
-use super::writes::Writes;
+use super::staged::{Stage, Staged, Steps, partial, takeover};
+use super::write_queue::Writes;
 use super::{Attributes, FileType, OpenFile, OpenOptions, Vfs, VfsError};
 use crate::catalog::Operation;
 use crate::events::FileVerb;
@@ -68,7 +68,7 @@ pub(super) async fn on_pool(
             return opened;
         }
         attempts += 1;
-        copy::bring(asker, place, None).await?;
+        takeover::bring(asker, place, None).await?;
         slot = asker.inner.slots.take(&asker.session)?;
     }
 }

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 use super::local::{Real, Root, STAGING, StatHandle, is_staging, join, real_path, split};
-use super::staged::held::Holder;
-use super::staged::unseen::StagedDir;
+use super::staged::registry::Holder;
+use super::staged::staged_dir::StagedDir;
 use super::{Inner, VfsError};
 use crate::access::{Access, Decision};
 use crate::catalog::{Mount, Object, Operation, Storage, View};

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::{Scene, row, tree};
-use crate::rig::browser::Browser;
-use crate::rig::{eventually, process, shared};
+use crate::support::browser::Browser;
+use crate::support::{eventually, process, shared};
 
 #[test]
 fn a_person_picks_rows_and_gets_them_as_one_archive() {
@@ -14,7 +14,7 @@ fn a_person_picks_rows_and_gets_them_as_one_archive() {
     tree(&home);
     std::os::unix::fs::symlink(home.file_name().unwrap(), scene.account.home.join("link")).unwrap();
     scene.sign_in();
-    let local = crate::rig::folder();
+    let local = crate::support::folder();
     let browser = &mut scene.browser;
     browser.download_into(local.path());
     let folder = "/for%20%D7%A9%D7%9C%D7%95%D7%9D%20%26%20%22you%22";

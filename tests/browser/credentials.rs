@@ -2,10 +2,10 @@
 
 use serde_json::json;
 
-use super::looks::look_at;
-use super::scene::Scene;
-use crate::file_api::told;
-use crate::rig::{account, eventually, limits, shared};
+use super::fixture::Scene;
+use super::visual::look_at;
+use crate::support::{account, eventually, limits, shared};
+use crate::web::file_api::told;
 
 #[test]
 fn a_person_adds_a_key_makes_a_token_and_deletes_it() {

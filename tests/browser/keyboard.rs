@@ -2,9 +2,9 @@
 
 use serde_json::json;
 
-use super::scene::{READY, Scene, row, shows};
-use crate::rig::browser::Browser;
-use crate::rig::shared;
+use super::fixture::{READY, Scene, row, shows};
+use crate::support::browser::Browser;
+use crate::support::shared;
 
 /// Waits until the row of this path has the focus.
 #[track_caller]
@@ -52,7 +52,7 @@ fn a_person_without_a_mouse_signs_in_uploads_renames_searches_moves_and_deletes(
     scene.browser.press("Enter", 13);
     scene.browser.until(READY);
 
-    let local = crate::rig::folder();
+    let local = crate::support::folder();
     let files = ["a.txt", "b.txt"].map(|name| local.path().join(name));
     for file in &files {
         std::fs::write(file, b"x").unwrap();
@@ -162,7 +162,7 @@ fn who_looks_at_files_without_a_mouse_keeps_the_keys_and_a_place_to_come_back_to
         browser.until(&text(name));
     }
     // The list is another one by the time that it is seen again.
-    let local = crate::rig::folder();
+    let local = crate::support::folder();
     let file = local.path().join("d.txt");
     std::fs::write(&file, b"x").unwrap();
     browser.drop_files(&[&file]);

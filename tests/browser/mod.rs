@@ -1,26 +1,26 @@
 //! The file manager in a real browser: a folder sent, a name put right, and nodes lost on the way.
 //!
-//! Everything else that a person does there is in `acts`, how it looks in `looks`.
+//! Everything else that a person does there is in `actions`, how it looks in `visual`.
 
-mod acts;
+mod actions;
 mod archive;
 mod credentials;
+mod fixture;
 mod keyboard;
-mod looks;
 mod rights;
-mod scene;
-mod spoken;
+mod screen_reader;
+mod visual;
 
 use std::path::Path;
 
 use serde_json::json;
 
-use crate::rig::account::noise;
-use crate::rig::browser::Browser;
-use crate::rig::tree::same_tree;
-use crate::rig::{Account, Cluster, among_others, shared};
-use looks::look_at;
-use scene::{Scene, row, shows};
+use crate::support::account::noise;
+use crate::support::browser::Browser;
+use crate::support::tree::same_tree;
+use crate::support::{Account, Cluster, among_others, shared};
+use fixture::{Scene, row, shows};
+use visual::look_at;
 
 fn tree(folder: &Path) {
     for inner in ["photos/summer", "photos/empty", "papers"] {
@@ -51,7 +51,7 @@ fn a_person_uploads_a_folder_mends_a_name_and_deletes() {
     let shared = shared();
     let mut scene = Scene::new(&shared, "https", 0);
     scene.sign_in();
-    let local = crate::rig::folder();
+    let local = crate::support::folder();
     let folder = local.path().join("send me");
     tree(&folder);
     scene.browser.drop_files(&[&folder]);
@@ -156,7 +156,7 @@ fn an_upload_goes_on_through_another_node_when_its_own_cannot_be_reached() {
     let shared = shared();
     let mut scene = Scene::new(&shared, "http", 0);
     scene.sign_in();
-    let local = crate::rig::folder();
+    let local = crate::support::folder();
     let content = noise(3, 30_000_000);
     std::fs::write(local.path().join("large.bin"), &content).unwrap();
     // As slow as a line out of an office.
@@ -180,7 +180,7 @@ fn an_upload_ends_whole_on_another_node_when_the_one_that_takes_it_is_killed() {
     let first = cluster.leader(0);
     let mut scene = Scene::new(&cluster, "https", first);
     scene.sign_in();
-    let local = crate::rig::folder();
+    let local = crate::support::folder();
     let folder = local.path().join("deliveries");
     tree(&folder);
     let content = noise(4, 30_000_000);

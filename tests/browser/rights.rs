@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::scene::{Scene, row};
-use crate::rig::shared;
+use super::fixture::{Scene, row};
+use crate::support::shared;
 
 /// What is there to click on, from the top; in brackets what keeps its place but cannot be clicked.
 const OFFERED: &str = "[...document.querySelectorAll('main button[data-do]')].filter((one) => one.checkVisibility())\

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 
 use super::step::{Answer, At, Content, Entry, Kind, Step, Why};
-use crate::rig::Login;
-use crate::rig::stream::Talk;
+use crate::support::Login;
+use crate::support::stream::Talk;
 
 /// How a client speaks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -149,7 +149,7 @@ impl Driver {
             protocol,
             clients,
             turn: 0,
-            folder: crate::rig::folder(),
+            folder: crate::support::folder(),
         }
     }
 

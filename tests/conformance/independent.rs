@@ -12,8 +12,8 @@ use super::drivers::{Driver, Protocol, Told};
 use super::step::Answer;
 use super::table::rows;
 use super::{AFTER, Difference, Ground, Row};
-use crate::rig::process::{self, Process};
-use crate::rig::{Account, Login, address, eventually, limits, repository, target};
+use crate::support::process::{self, Process};
+use crate::support::{Account, Login, address, eventually, limits, repository, target};
 
 /// A row, the step (from 1; [`AFTER`]: what lies there in the end), and its answer.
 type Differs = (&'static str, usize, &'static str);
@@ -204,7 +204,7 @@ fn built() -> PathBuf {
 impl Independent {
     fn start() -> Self {
         let program = built();
-        let folder = crate::rig::folder();
+        let folder = crate::support::folder();
         let path = |name: &str| folder.path().join(name);
         let home = path("files/home");
         std::fs::create_dir_all(&home).unwrap();

@@ -14,7 +14,7 @@ use std::sync::OnceLock;
 
 use serde_json::json;
 
-use crate::rig::{Account, Cluster, Login, Service, shared};
+use crate::support::{Account, Cluster, Login, Service, shared};
 use drivers::{Driver, PROTOCOLS, Protocol, Told};
 use step::{Answer, Content, Found, Lies, expected, found, plant};
 use table::{LOCKED, Row, rows};

@@ -7,7 +7,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
-use crate::rig::account::noise;
+use crate::support::account::noise;
 
 /// A path within the row's folder; with a slash at its beginning from the root, where `{}` is the row's folder.
 pub type At = &'static [u8];

@@ -6,8 +6,8 @@ mod reading;
 
 use std::path::Path;
 
-use crate::rig::repository;
-use crate::secrets::finds;
+use crate::cluster::secrets::finds;
+use crate::support::repository;
 use reading::{code, rooms, sources, word};
 
 /// The longest file, in lines.
@@ -216,7 +216,7 @@ fn what_must_be_absent_is_absent() {
 
 #[test]
 fn planted_bugs_stand_behind_their_feature() {
-    let behind = "#[cfg(feature = \"planted\")]";
+    let behind = "#[cfg(feature = \"injected-bugs\")]";
     // Constants without the feature.
     let free = ["use crate::planted::{self, Bug};", "planted::is(", "planted::is_each("];
     let mut complaints = Vec::new();
@@ -244,7 +244,7 @@ fn the_program_under_test_has_no_planted_bug() {
     let program = std::fs::read(env!("CARGO_BIN_EXE_argosy")).unwrap();
     let holds = |text: &str| finds(text.as_bytes()).is_match(&program);
     assert!(holds("publishing the upload"), "texts are found in it");
-    assert!(!holds("ARGOSY_PLANTED"));
+    assert!(!holds("ARGOSY_INJECTED_BUG"));
 }
 
 /// Whether `word` stands there, and not as the end of a longer name.

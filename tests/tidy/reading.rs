@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::rig::repository;
+use crate::support::repository;
 
 /// A file of the repository.
 pub struct Source {

@@ -4,20 +4,20 @@
 
 pub mod acknowledged;
 pub mod applied_once;
-pub mod back_again;
-pub mod back_at_level;
-pub mod goes_on;
+pub mod atomic_uploads;
+pub mod convergence;
+pub mod journal_complete;
+pub mod leader_stability;
 pub mod linearizable;
-pub mod logins_go_on;
-pub mod never_called_failed;
-pub mod no_needless_election;
+pub mod login_availability;
+pub mod no_crash;
+pub mod no_false_failure;
+pub mod no_leaks;
 pub mod one_leader;
-pub mod recorded;
+pub mod recovery_time;
 pub mod revoked;
-pub mod same_state;
-pub mod undisturbed;
-pub mod whole_files;
-pub mod woken_leader;
+pub mod stale_leader;
+pub mod transfers_survive;
 
 /// An invariant that does not hold.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -66,18 +66,18 @@ pub struct Judged {
 pub const ALL: &[(&str, &str)] = &[
     ("acknowledged", acknowledged::PROMISE),
     ("applied-once", applied_once::PROMISE),
-    ("back-again", back_again::PROMISE),
-    ("back-at-level", back_at_level::PROMISE),
-    ("goes-on", goes_on::PROMISE),
+    ("back-again", recovery_time::PROMISE),
+    ("back-at-level", no_leaks::PROMISE),
+    ("goes-on", no_crash::PROMISE),
     ("linearizable", linearizable::PROMISE),
-    ("logins-go-on", logins_go_on::PROMISE),
-    ("never-called-failed", never_called_failed::PROMISE),
-    ("no-needless-election", no_needless_election::PROMISE),
+    ("logins-go-on", login_availability::PROMISE),
+    ("never-called-failed", no_false_failure::PROMISE),
+    ("no-needless-election", leader_stability::PROMISE),
     ("one-leader", one_leader::PROMISE),
-    ("recorded", recorded::PROMISE),
+    ("recorded", journal_complete::PROMISE),
     ("revoked", revoked::PROMISE),
-    ("same-state", same_state::PROMISE),
-    ("undisturbed", undisturbed::PROMISE),
-    ("whole-files", whole_files::PROMISE),
-    ("woken-leader", woken_leader::PROMISE),
+    ("same-state", convergence::PROMISE),
+    ("undisturbed", transfers_survive::PROMISE),
+    ("whole-files", atomic_uploads::PROMISE),
+    ("woken-leader", stale_leader::PROMISE),
 ];

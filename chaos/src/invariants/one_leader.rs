@@ -2,7 +2,7 @@
 //!
 //! A leadership is a term and a node. Of two nodes that stand for one term at the same moment the one with the higher
 //! number wins over the other, also where that was elected already: then it leads no more, even if it does not know.
-//! That it has changed nothing since is left to `linearizable` and `same_state`.
+//! That it has changed nothing since is left to `linearizable` and `convergence`.
 
 use std::collections::BTreeMap;
 

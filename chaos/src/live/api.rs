@@ -8,8 +8,8 @@ use argosy_cluster::harness_error;
 use argosy_cluster::sim::HarnessError;
 use serde_json::Value;
 
-pub use super::exchange::NoAnswer;
-use super::exchange::{Server, exchange, trusting};
+pub use super::http_client::NoAnswer;
+use super::http_client::{Server, exchange, trusting};
 use super::limits::{ANSWER_MAX, CONNECT_MAX};
 
 /// One node's admin API.

@@ -14,14 +14,14 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use super::api::Api;
-use super::clocks::Clocks;
-use super::disk::Disk;
+use super::faults::clocks::Clocks;
+use super::faults::disk::Disk;
+use super::faults::net::Net;
 use super::limits::{
     ADMIN_PORT, ANSWER_MAX, CHANGE_MAX, FTP_PORT, FTPS_IMPLICIT_PORT, FTPS_PORT, HTTP_PORT, HTTPS_PORT, LEADER_MAX,
     NODE_DISK_BYTES, SFTP_PORT, START_MAX, STATUS_MAX, STOP_MAX, STORAGE_DISK_BYTES, WATCH_EVERY,
 };
-use super::net::Net;
-use super::ways::PASSWORD;
+use super::workload::clients::PASSWORD;
 
 /// The account that all load uses.
 pub const ACCOUNT: &str = "loader";
@@ -46,7 +46,7 @@ pub fn make_key(file: &Path) -> Result<(), HarnessError> {
         "-f",
         &file,
     ];
-    super::net::run(&words).map(drop)
+    super::faults::net::run(&words).map(drop)
 }
 
 /// A node: its folder and, while it runs, its process.

@@ -4,13 +4,12 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use super::nemesis::Nemesis;
-use super::run::{Verdict, half_and_worst};
-use crate::Word;
-use crate::html;
-
 use argosy_cluster::harness_error;
 use argosy_cluster::sim::HarnessError;
+
+use super::faults::nemesis::Nemesis;
+use super::run::{Verdict, half_and_worst};
+use crate::{Word, html};
 
 /// One run; one that could not begin has nothing but the reason.
 struct Row {

@@ -1,36 +1,23 @@
 //! Real processes, real clients, a real network: what simulation cannot show.
 
 mod api;
-mod changes;
-mod clocks;
+mod check;
 mod cluster;
-mod disk;
-mod exchange;
-mod eye;
-mod files;
+mod faults;
+mod http_client;
 mod index;
-mod judge;
-mod level;
 pub mod limits;
-mod links;
-mod listeners;
-mod load;
-mod nemesis;
-mod net;
+mod monitor;
 pub mod power;
-mod proxy;
 mod records;
+mod recovery;
 mod report;
-mod revoke;
+mod resource_usage;
 mod run;
-mod spaces;
-mod strikes;
-mod tracer;
-mod tus;
-mod ways;
+mod workload;
 
-pub use disk::sweep;
+pub use faults::disk::sweep;
+pub use faults::nemesis::Nemesis;
+pub use faults::netns::other_harnesses;
 pub use index::Index;
-pub use nemesis::Nemesis;
 pub use run::{Asked, Verdict, run};
-pub use spaces::other_harnesses;

@@ -10,8 +10,8 @@ use serde_json::Value;
 
 use super::api::Api;
 use super::limits::{HISTORY_FULL, HISTORY_PAGE, HISTORY_PAGES_MAX, PAGE_MAX};
-use super::load::Desk;
-use crate::invariants::{Broken, acknowledged, applied_once, never_called_failed};
+use super::workload::load::Desk;
+use crate::invariants::{Broken, acknowledged, applied_once, no_false_failure};
 use crate::oracle::{Operation, Outcome, Settled};
 
 const MARK: &str = "mark-";
@@ -53,7 +53,7 @@ fn held_against(operations: &[Operation], node: &str, rows: &[Row], full: usize)
     let settled = [settled(&operations, node, rows)];
     let mut broken = acknowledged::check(&operations, &settled);
     broken.extend(applied_once::check(&settled));
-    broken.extend(never_called_failed::check(&operations, &settled));
+    broken.extend(no_false_failure::check(&operations, &settled));
     broken
 }
 

@@ -2,14 +2,14 @@
 //!
 //! What is judged is left to the invariants.
 
-use super::files::Transfers;
-use super::run::{Asked, Verdict};
-use crate::html::{self, escape};
-use crate::invariants::back_at_level::Used;
-use crate::story::{Story, seconds, told};
-
 use argosy_cluster::harness_error;
 use argosy_cluster::sim::HarnessError;
+
+use super::run::{Asked, Verdict};
+use super::workload::files::Transfers;
+use crate::html::{self, escape};
+use crate::invariants::no_leaks::Used;
+use crate::timeline::{Story, seconds, told};
 
 /// Writes `report.html` into the run's folder.
 ///
@@ -165,7 +165,7 @@ mod tests {
     use crate::invariants::Broken;
     use crate::invariants::revoked::Session;
     use crate::live::Nemesis;
-    use crate::live::strikes::Struck;
+    use crate::live::faults::fault_loop::Struck;
 
     fn shown(verdict: &Verdict) -> String {
         let asked = Asked {

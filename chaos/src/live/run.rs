@@ -4,24 +4,23 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use argosy_cluster::sim::HarnessError;
 use parking_lot::Mutex;
 
+use super::check::Scene;
 use super::cluster::{ACCOUNT, Cluster, Plan};
-use super::eye::{self, Machine, Watched};
-use super::files::{Files, Transfers};
-use super::judge::Scene;
+use super::faults::fault_loop::{self, Faults, Struck};
+use super::faults::nemesis::Nemesis;
 use super::limits::REVOKED_MAX;
-use super::listeners::Took;
-use super::load::Desk;
-use super::nemesis::Nemesis;
-use super::revoke::{self, Leaver};
-use super::strikes::{self, Faults, Struck};
-use super::{level, report};
+use super::monitor::{self, Machine, Watched};
+use super::recovery::Took;
+use super::workload::files::{Files, Transfers};
+use super::workload::load::Desk;
+use super::workload::revoke::{self, Leaver};
+use super::{report, resource_usage};
 use crate::Word;
-use crate::invariants::{Broken, back_at_level, revoked};
+use crate::invariants::{Broken, no_leaks, revoked};
 use crate::oracle::{Operation, Outcome};
-
-use argosy_cluster::sim::HarnessError;
 
 /// The account that is disabled once the faults are over.
 const LEAVER: &str = "leaver";
@@ -65,7 +64,7 @@ pub struct Verdict {
     /// How long each node took to be back after the last fault, for each way to serve.
     pub back: Vec<Took>,
     /// What each node used before the load and after it.
-    pub levels: Vec<(String, back_at_level::Used, back_at_level::Used)>,
+    pub levels: Vec<(String, no_leaks::Used, no_leaks::Used)>,
     /// What is broken.
     pub broken: Vec<Broken>,
     /// What could not be judged, and why.
@@ -178,7 +177,7 @@ pub fn run(asked: &Asked) -> Result<Verdict, HarnessError> {
     let files = Files::new(addresses, asked.folder.clone(), cluster.key_file());
     let desk = Desk::new(apis);
     let home = asked.folder.join("files").join(ACCOUNT);
-    let before = level::used(&cluster);
+    let before = resource_usage::used(&cluster);
     let mut verdict = Verdict::default();
     let (faults, mut watched) = under_load(asked, &cluster, (&desk, &files), &home, &mut verdict);
     (verdict.struck, verdict.back) = (faults.struck, faults.back);
@@ -216,7 +215,7 @@ fn disable(scene: &Scene<'_>, verdict: &mut Verdict) {
     let (over, machine) = (AtomicBool::new(false), Mutex::new(std::mem::take(&mut verdict.machine)));
     let done: Result<_, HarnessError> = std::thread::scope(|scope| {
         let _until = Until(&over);
-        scope.spawn(|| eye::feel(scene.cluster, &over, &machine));
+        scope.spawn(|| monitor::feel(scene.cluster, &over, &machine));
         let leaver = Leaver::come(scene.cluster, scene.files, LEAVER)?;
         let sessions = leaver.disable(scene.cluster, 0, |_| true)?;
         std::thread::sleep(REVOKED_MAX);
@@ -266,9 +265,9 @@ fn under_load(
         }
         scope.spawn(|| files.come_in(desk));
         scope.spawn(|| files.look(desk, home));
-        scope.spawn(|| eye::watch(cluster, desk, asked.nemesis.pauses(), &watched));
-        scope.spawn(|| eye::feel(cluster, &desk.over, &machine));
-        let scene = strikes::Scene {
+        scope.spawn(|| monitor::watch(cluster, desk, asked.nemesis.pauses(), &watched));
+        scope.spawn(|| monitor::feel(cluster, &desk.over, &machine));
+        let scene = fault_loop::Scene {
             asked,
             cluster,
             desk,

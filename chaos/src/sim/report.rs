@@ -6,7 +6,7 @@ use super::{Fault, Found};
 use crate::html;
 use crate::invariants::Broken;
 use crate::oracle::Operation;
-use crate::story::{Story, seconds, told};
+use crate::timeline::{Story, seconds, told};
 
 /// How a run went.
 #[derive(Debug, Default)]

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_cluster::harness_error;
-use argosy_cluster::sim::HarnessError;
-use argosy_cluster::sim::{self, Dice, Setup, World, now, sleep};
+use argosy_cluster::sim::{self, Dice, HarnessError, Setup, World, now, sleep};
 use parking_lot::Mutex;
 
 use super::clients::Client;
@@ -15,8 +14,8 @@ use super::limits::*;
 use super::machine::{Picture, Registers};
 use super::report::Course;
 use crate::invariants::{
-    Broken, acknowledged, applied_once, back_again, goes_on, linearizable, never_called_failed, no_needless_election,
-    one_leader, same_state, woken_leader,
+    Broken, acknowledged, applied_once, convergence, leader_stability, linearizable, no_crash, no_false_failure,
+    one_leader, recovery_time, stale_leader,
 };
 use crate::oracle::{History, Outcome, Settled, Slots};
 
@@ -129,8 +128,8 @@ pub struct Report {
 #[derive(Default)]
 struct Watched {
     leaders: one_leader::Leaders,
-    states: same_state::States,
-    terms: woken_leader::Terms,
+    states: convergence::States,
+    terms: stale_leader::Terms,
     snapshots: BTreeMap<u64, u64>,
     led: Vec<(Duration, u64)>,
     broken: Vec<Broken>,
@@ -190,7 +189,7 @@ impl Run {
         let operations = self.history.with_open();
         let registers = linearizable::check(&operations);
         self.broken.extend(registers.broken);
-        self.broken.extend(woken_leader::check(&operations));
+        self.broken.extend(stale_leader::check(&operations));
         let mut watched = self.watched.lock();
         self.broken.append(&mut watched.broken);
         if self.trace {
@@ -240,7 +239,7 @@ impl Run {
             self.one_fault().await?;
         }
         if let Some(term) = quiet_term {
-            let broken = no_needless_election::check("a run without faults", term, self.newest_term());
+            let broken = leader_stability::check("a run without faults", term, self.newest_term());
             self.broken.extend(broken);
         }
         if self.plan.pause > LIVELY_PAUSE {
@@ -338,10 +337,10 @@ impl Run {
         faults::begin(fault, &self.world, &mut self.dice, &mut self.next_id).await;
         sleep(Duration::from_millis(100 + self.dice.below(2_500))).await;
         if quiet {
-            let broken = no_needless_election::check(&fault.name(), term, self.newest_term());
+            let broken = leader_stability::check(&fault.name(), term, self.newest_term());
             self.broken.extend(broken);
             self.broken
-                .extend(no_needless_election::check_gap(&fault.name(), self.gap_since(before)));
+                .extend(leader_stability::check_gap(&fault.name(), self.gap_since(before)));
         }
         faults::heal(&self.world).await?;
         self.struck.push((before, now(), fault));
@@ -372,7 +371,7 @@ impl Run {
         let mut took: BTreeMap<u64, Duration> = BTreeMap::new();
         let mut written = None;
         let nodes = self.world.ids();
-        while (took.len() < nodes.len() || written.is_none()) && now() < ended + back_again::WITHIN * 3 {
+        while (took.len() < nodes.len() || written.is_none()) && now() < ended + recovery_time::WITHIN * 3 {
             sleep(Duration::from_millis(20)).await;
             let operations = self.history.operations();
             let late = operations.iter().rev().take(20).filter(|one| one.invoked >= ended);
@@ -392,7 +391,7 @@ impl Run {
             .iter()
             .map(|id| (format!("node {id} serves"), took.get(id).copied()));
         let took: Vec<_> = nodes.chain([("writes are done".to_owned(), written)]).collect();
-        self.broken.extend(back_again::check(&took));
+        self.broken.extend(recovery_time::check(&took));
         Ok(())
     }
 
@@ -419,7 +418,7 @@ impl Run {
         // A write that ended while the nodes were read is judged by none of them.
         self.broken.extend(acknowledged::check(&operations, &settled));
         self.broken.extend(applied_once::check(&settled));
-        self.broken.extend(never_called_failed::check(&operations, &settled));
+        self.broken.extend(no_false_failure::check(&operations, &settled));
         Ok(())
     }
 }
@@ -451,7 +450,7 @@ async fn watch(world: World, watched: Arc<Mutex<Watched>>) {
             watched.broken.extend(watched.states.seen(&node, sight.applied, hash));
             let term = watched.terms.seen(&node, sight.applied, sight.applied_term);
             watched.broken.extend(term);
-            watched.broken.extend(goes_on::check(&node, sight.fatal.as_deref()));
+            watched.broken.extend(no_crash::check(&node, sight.fatal.as_deref()));
             watched.broken.truncate(20);
             if sight.snapshot > 0 {
                 watched.snapshots.insert(id, sight.snapshot);

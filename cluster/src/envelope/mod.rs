@@ -1,9 +1,9 @@
 //! The versioned bytes that stand in the log: one format byte, one kind byte, then the content.
 //!
-//! Answers and messages between nodes are in `answer` and `wire`; turning openraft's types into these is left to
+//! Answers and messages between nodes are in `apply_result` and `wire`; turning openraft's types into these is left to
 //! `raft::convert`. Nothing here knows openraft, and no library's own form of a command is ever stored.
 
-mod answer;
+mod apply_result;
 mod blob;
 pub mod wire;
 
@@ -13,7 +13,7 @@ use aws_lc_rs::digest::{SHA256, digest};
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-pub use answer::{ApplyResult, Refusal};
+pub use apply_result::{ApplyResult, Refusal};
 pub use blob::Blob;
 
 use crate::{CodecError, RequestId};

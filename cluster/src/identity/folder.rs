@@ -1,6 +1,6 @@
 //! The identity part of a node's folder: `identity`, `node.crt`, `ca.crt`, and how its files are written.
 //!
-//! The one secret file beside them, `node.key`, is left to `vault`.
+//! The one secret file beside them, `node.key`, is left to `key_file`.
 //!
 //! Each file is written whole: to a temporary name, synced, renamed, and the folder synced. `identity` is written
 //! last, so that a folder with it is complete.
@@ -17,8 +17,8 @@ use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 use serde::{Deserialize, Serialize};
 
+use super::key_file::{self, SecretsV1};
 use super::seal::Seal;
-use super::vault::{self, SecretsV1};
 use super::{ClusterId, limits, unhex};
 use crate::{NodeError, NodeId};
 
@@ -111,7 +111,7 @@ impl Identity {
         mark: Option<&str>,
     ) -> Result<(), NodeError> {
         make_empty(folder)?;
-        vault::write(folder, secrets, seal)?;
+        key_file::write(folder, secrets, seal)?;
         write_whole(
             &folder.join(NODE_CERTIFICATE_FILE),
             pem(&self.certificate).as_bytes(),
@@ -288,7 +288,7 @@ pub(super) mod tests {
 
     use zeroize::Zeroizing;
 
-    use super::super::vault::SECRET_FILE;
+    use super::super::key_file::SECRET_FILE;
     use super::*;
     use crate::identity::{Authority, NodeKey, Vault, sign_request};
 

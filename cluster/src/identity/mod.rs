@@ -4,19 +4,19 @@
 
 pub(crate) mod authority;
 pub(crate) mod folder;
+pub(crate) mod key_file;
 pub(crate) mod keyring;
 pub(crate) mod limits;
 pub(crate) mod seal;
 pub(crate) mod token;
-pub(crate) mod vault;
 
 pub(crate) use authority::{Authority, NodeCertificateError, NodeKey, node_of_certificate, server_name, sign_request};
 pub(crate) use folder::{Identity, KnownPeer, check_empty};
+pub(crate) use key_file::{SecretsV1, Vault, reseal};
 pub(crate) use keyring::{DataKey, KeyRing, UnsealError, new_data_key};
 pub use seal::Passphrase;
 pub(crate) use seal::Seal;
 pub(crate) use token::{JoinToken, secret_hash as token_secret_hash};
-pub(crate) use vault::{SecretsV1, Vault, reseal};
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,6 +1,6 @@
 //! The seal of a node's key file: a passphrase becomes a key by argon2id, and that key closes and opens the file's body.
 //!
-//! Where the passphrase comes from is left to the product, the file itself to `vault`.
+//! Where the passphrase comes from is left to the product, the file itself to `key_file`.
 //!
 //! The sealed form: memory in KiB, passes and lanes of argon2id (4 bytes each, big endian), salt (16 bytes), nonce (12
 //! bytes, random), ciphertext and tag of AES-256-GCM. What stands before the nonce is authenticated.

@@ -1,6 +1,6 @@
 //! Proposals: here on the leader, forwarded from anywhere else, retried under the same request id.
 //!
-//! Who leads is found by `route`; what applies is decided by `raft`.
+//! Who leads is found by `find_leader`; what applies is decided by `raft`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,13 +9,13 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
+use super::find_leader::{NoLeaderError, Search};
+use super::lifecycle::Node;
 use super::limits;
 use super::messages::ForwardReplyV1;
-use super::route::{NoLeaderError, Search};
-use super::running::Node;
 use crate::envelope::{AppCommand, ApplyResult, Blob, ClusterCommand, Envelope};
+use crate::injected_bugs::{self, Bug};
 use crate::limits::{COMMAND_BYTES_MAX, RETRY_MAX};
-use crate::planted::{self, Bug};
 use crate::raft::{CoreError, Role};
 use crate::transport::Lane;
 use crate::{Committed, NodeId, ProposeError, RequestId, StateMachine};
@@ -111,7 +111,7 @@ impl<M: StateMachine> Node<M> {
                         reason
                     }
                 },
-                Attempt::Replied(ForwardReplyV1::Unknown(reason)) if planted::is(Bug::UnknownCalledFailed) => {
+                Attempt::Replied(ForwardReplyV1::Unknown(reason)) if injected_bugs::is(Bug::UnknownCalledFailed) => {
                     return Err(SubmitError::Unavailable(reason));
                 }
                 Attempt::Replied(ForwardReplyV1::Unknown(reason)) => {
@@ -152,7 +152,7 @@ impl<M: StateMachine> Node<M> {
     /// Proposes as the leader; also what a forwarded proposal gets.
     pub(super) async fn propose_here(&self, envelope: Bytes) -> ForwardReplyV1 {
         if let Err(reason) = self.check_quorum_here()
-            && !planted::is(Bug::WokenLeaderAnswers)
+            && !injected_bugs::is(Bug::WokenLeaderAnswers)
         {
             return ForwardReplyV1::Unavailable(reason.to_string());
         }

@@ -13,8 +13,8 @@ use parking_lot::MutexGuard;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
+use super::lifecycle::Node;
 use super::messages::{KeyOfferV1, KeysAskV1, KeysReplyV1};
-use super::running::Node;
 use super::{limits, serve};
 use crate::envelope::wire::Framed;
 use crate::error::NodeError;

@@ -1,6 +1,6 @@
 //! Changes of the membership that the leader makes: removal with a new data key, hand-over, promotion.
 //!
-//! Letting machines in is in `admission`; how a key travels is in `keys`.
+//! Letting machines in is in `join`; how a key travels is in `keys`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,10 +10,10 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use tokio::time::{Instant, timeout};
 
-use super::left_over::LeftOvers;
+use super::find_leader::Search;
+use super::lifecycle::Node;
 use super::messages::{HelloV1, MembershipAskV1, MembershipReplyV1};
-use super::route::Search;
-use super::running::Node;
+use super::orphans::LeftOvers;
 use super::{limits, serve};
 use crate::envelope::wire::Framed;
 use crate::envelope::{ApplyResult, ClusterCommand, Refusal};

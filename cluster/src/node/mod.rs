@@ -2,21 +2,21 @@
 //!
 //! Consensus itself is in `raft`, bytes between nodes in `transport`, secrets in `identity`.
 
-mod admission;
-mod appends;
-mod carry;
-mod confirmed;
+mod find_leader;
 mod forward;
+mod forward_batch;
+mod join;
 mod keys;
-mod left_over;
+mod leader_contact;
+mod lifecycle;
 pub(crate) mod limits;
-mod link;
 mod membership;
 mod messages;
+mod orphans;
+mod raft_transport;
 mod read;
-mod route;
+mod replication;
 mod rows;
-mod running;
 mod serve;
 mod server_tls;
 #[cfg(test)]
@@ -200,7 +200,7 @@ pub struct NodeHealth {
 /// A running node of a cluster that replicates `M`. Clones are handles to the same node, which ends abruptly with
 /// the last of them unless [`stop`](Self::stop) was called before.
 pub struct Cluster<M: StateMachine> {
-    running: Arc<running::Running<M>>,
+    running: Arc<lifecycle::Running<M>>,
 }
 
 impl<M: StateMachine> Clone for Cluster<M> {
@@ -243,14 +243,14 @@ impl<M: StateMachine> Cluster<M> {
     /// Makes the folder of a new cluster's first node: authority, certificate, data key. The first start makes the
     /// log with this node as its only voter. Does not leave anything running.
     pub fn init(options: &InitOptions) -> Result<(), NodeError> {
-        running::init(options)
+        lifecycle::init(options)
     }
 
     /// Makes the folder of a node that joins: makes the key here, asks a member named in the token (whose authority
     /// is pinned by the token) for a certificate and a node id. The node is a learner from then on, and a voter once
     /// it was started with [`start`](Self::start) and has caught up.
     pub async fn join(options: &JoinOptions) -> Result<NodeId, NodeError> {
-        admission::join(options).await
+        join::join(options).await
     }
 
     /// Seals the key file of a stopped node under another passphrase, or keeps it in the clear from now on. Whatever
@@ -262,7 +262,7 @@ impl<M: StateMachine> Cluster<M> {
     /// Starts the node: recovers its state, opens the peer listener, takes part. Must be called inside a tokio
     /// runtime; consensus runs on a runtime of its own.
     pub async fn start(options: StartOptions, service: Arc<dyn PeerService>) -> Result<Self, NodeError> {
-        let running = Arc::new(running::Running::start(options, service).await?);
+        let running = Arc::new(lifecycle::Running::start(options, service).await?);
         Ok(Self { running })
     }
 
@@ -425,7 +425,7 @@ impl<M: StateMachine> Cluster<M> {
         self.node().core.cluster_rows().data_key_id()
     }
 
-    fn node(&self) -> &Arc<running::Node<M>> {
+    fn node(&self) -> &Arc<lifecycle::Node<M>> {
         &self.running.node
     }
 }

@@ -8,9 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, timeout_at};
 
+use super::find_leader::Search;
+use super::lifecycle::Node;
 use super::messages::ReadReplyV1;
-use super::route::Search;
-use super::running::Node;
 use super::{ClusterStatus, Member, NodeHealth, limits, serve};
 use crate::envelope::wire::Framed;
 use crate::raft::{CoreError, Metrics, Role, Verdict};

@@ -6,7 +6,7 @@ use std::io;
 use std::ops::{Bound, Range};
 use std::sync::Arc;
 
-use super::running::Node;
+use super::lifecycle::Node;
 use super::{Row, RowsAsk};
 use crate::limits::{ROWS_READ_BYTES_MAX, ROWS_READ_MAX};
 use crate::raft::{AppliedStore, MACHINE_ROWS, OnDisk, Rows, on_disk, stub};

@@ -12,9 +12,9 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
+use super::lifecycle::Node;
 use super::messages::{HelloV1, JoinAskV1, MembershipAskV1};
-use super::running::Node;
-use super::{PeerError, PeerService, RefusedJoin, appends, limits, link};
+use super::{PeerError, PeerService, RefusedJoin, limits, raft_transport, replication};
 use crate::envelope::wire::Framed;
 use crate::envelope::{ClusterCommand, Envelope};
 use crate::raft::{CoreError, Rpc};
@@ -105,7 +105,7 @@ impl<M: StateMachine> Service for Door<M> {
 
     fn stream<'a>(&'a self, _from: NodeId, path: &'a str, head: Bytes, body: Incoming) -> Answering<'a> {
         Box::pin(async move {
-            if path != link::SNAPSHOT {
+            if path != raft_transport::SNAPSHOT {
                 return Err(no_such_route(path));
             }
             self.0.take_snapshot(head, body).await
@@ -114,7 +114,7 @@ impl<M: StateMachine> Service for Door<M> {
 
     fn converse(&self, _from: NodeId, path: &str, messages: Messages) -> Result<Outgoings, Refusal> {
         match path {
-            link::APPENDS => Ok(appends::answer(self.0.clone(), messages)),
+            raft_transport::APPENDS => Ok(replication::answer(self.0.clone(), messages)),
             _ => Err(no_such_route(path)),
         }
     }
@@ -143,11 +143,11 @@ impl<M: StateMachine> Service for Door<M> {
 
 impl<M: StateMachine> Node<M> {
     async fn answer(self: &Arc<Self>, from: NodeId, path: &str, body: Bytes) -> Result<Bytes, Refusal> {
-        if let Some(rpc) = path.strip_prefix(link::RAFT_CONFIRMED) {
+        if let Some(rpc) = path.strip_prefix(raft_transport::RAFT_CONFIRMED) {
             self.confirmed_leader_was_heard();
             return self.answer_raft(rpc, body).await;
         }
-        if let Some(rpc) = path.strip_prefix(link::RAFT) {
+        if let Some(rpc) = path.strip_prefix(raft_transport::RAFT) {
             return self.answer_raft(rpc, body).await;
         }
         if let Some(route) = path.strip_prefix(PRODUCT) {

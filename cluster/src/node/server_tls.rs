@@ -7,7 +7,7 @@ use std::sync::Arc;
 use rustls::ServerConfig;
 use rustls::crypto::aws_lc_rs;
 
-use super::running::Node;
+use super::lifecycle::Node;
 use crate::StateMachine;
 use crate::error::NodeError;
 

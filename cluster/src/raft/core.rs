@@ -17,20 +17,20 @@ use openraft::{AsyncRuntime, Raft, ReadPolicy};
 use parking_lot::Mutex;
 
 use super::fatal::Fatal;
-use super::keep::AppliedStore;
-use super::machine::{Machine, Published, Recovered, snapshot_of};
-use super::mend::Standing;
+use super::index_watch::Signal;
 use super::network::{Network, PeerTransport, Reach, Rpc};
-use super::signal::Signal;
 use super::snapshot::{SnapshotData, SnapshotReader, SnapshotSink, Snapshots};
+use super::state::applied_store::AppliedStore;
+use super::state::machine::{Machine, Published, Recovered, snapshot_of};
+use super::state::repair::Standing;
 use super::types::{NodeRecord, TypeConfig};
 use super::{ClusterRows, CoreConfig, CoreError, Role, Rows, convert, setup};
 use crate::envelope::wire::{
     AppendV1, Framed, MendAskV1, MendHeadV1, MendReplyV1, SnapshotHeadV1, SnapshotReplyV1, TransferV1, VoteAskV1,
 };
 use crate::envelope::{ApplyResult, Blob, ClusterCommand, Envelope, newer_format};
+use crate::injected_bugs::{self, Bug};
 use crate::limits::{FOUND_MAX, READ_INDEX_MAX};
-use crate::planted::{self, Bug};
 use crate::store::format;
 use crate::{NodeId, StateMachine};
 
@@ -191,7 +191,7 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
         {
             return Err(CoreError::Unavailable { reason });
         }
-        #[cfg(feature = "planted")]
+        #[cfg(feature = "injected-bugs")]
         if let Some(answer) = self.answer_alone(&envelope) {
             return Ok(answer);
         }
@@ -230,7 +230,7 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
     /// On the leader: the index that a linearizable read must wait for, confirmed by a quorum now (ReadIndex).
     /// Another node asks the leader for it, then waits with [`wait_applied`](Self::wait_applied).
     pub async fn read_index(&self) -> Result<u64, CoreError> {
-        if planted::is(Bug::ReadWithoutQuorum) && self.glance().role == Role::Leader {
+        if injected_bugs::is(Bug::ReadWithoutQuorum) && self.glance().role == Role::Leader {
             return Ok(self.applied());
         }
         let reading = self.inner.raft.get_read_log_id(ReadPolicy::ReadIndex);
@@ -296,7 +296,7 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
         let unreadable = |error: crate::CodecError| CoreError::Message {
             reason: error.to_string(),
         };
-        #[cfg(feature = "planted")]
+        #[cfg(feature = "injected-bugs")]
         if let Some(answer) = self.misbehave(rpc, &body) {
             return answer;
         }
@@ -309,7 +309,7 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
                 }
                 let request = convert::append_in(request).map_err(unreadable)?;
                 let reply = convert::append_reply_out(&raft.append_entries(request).await.map_err(stopped_error)?);
-                if planted::is(Bug::WokenLeaderAnswers)
+                if injected_bugs::is(Bug::WokenLeaderAnswers)
                     && matches!(reply, crate::envelope::wire::AppendReplyV1::HigherVote(_))
                 {
                     return Err(CoreError::Message { reason: String::new() });

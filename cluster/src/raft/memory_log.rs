@@ -14,10 +14,10 @@ use openraft::{AsyncRuntime, OptionalSend};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::convert;
-use super::signal::Signal;
+use super::index_watch::Signal;
 use super::types::{LogEntry, LogId, RaftVote, TypeConfig};
 use crate::envelope::{Blob, LogIdV1, VoteV1};
-use crate::planted::{self, Bug};
+use crate::injected_bugs::{self, Bug};
 
 /// Clones are handles to the same disk, also for a node that starts again.
 #[derive(Clone)]
@@ -123,7 +123,7 @@ impl MemoryLog {
     /// The process dies and the machine lives: what was written stays.
     pub fn keep_unsynced(&self) {
         let mut disk = self.lock();
-        let forgotten = planted::is(Bug::ForgetVote).then(|| disk.synced.vote);
+        let forgotten = injected_bugs::is(Bug::ForgetVote).then(|| disk.synced.vote);
         disk.synced = disk.now.clone();
         disk.synced.vote = forgotten.unwrap_or(disk.synced.vote);
         disk.unsynced.clear();
@@ -156,7 +156,7 @@ impl MemoryLog {
     fn sync_later<RT: AsyncRuntime>(&self, upto: u64, then: impl FnOnce() + Send + 'static) {
         let log = self.clone();
         let mut then = Some(then);
-        if (self.lies || planted::is(Bug::AnswerBeforeFsync))
+        if (self.lies || injected_bugs::is(Bug::AnswerBeforeFsync))
             && let Some(then) = then.take()
         {
             then();
@@ -164,11 +164,11 @@ impl MemoryLog {
         drop(TypeConfig::<RT>::spawn(async move {
             let sync_takes = log.lock().sync_takes;
             TypeConfig::<RT>::sleep(sync_takes).await;
-            if planted::is(Bug::AnswerBeforeFsync) {
+            if injected_bugs::is(Bug::AnswerBeforeFsync) {
                 TypeConfig::<RT>::sleep(Duration::from_millis(200)).await;
             }
             log.stalled.until(|stalled| stalled == 0).await;
-            if planted::is(Bug::LogWaitsForStorage) {
+            if injected_bugs::is(Bug::LogWaitsForStorage) {
                 log.storage_stalled.until(|stalled| stalled == 0).await;
             }
             log.sync(upto);
@@ -229,7 +229,7 @@ impl<RT: AsyncRuntime> RaftLogStorage<TypeConfig<RT>> for MemoryLog {
 
     async fn save_vote(&mut self, vote: &RaftVote) -> Result<(), io::Error> {
         let step = self.step(Step::Vote(convert::vote_out(vote)));
-        if planted::is(Bug::ForgetVote) {
+        if injected_bugs::is(Bug::ForgetVote) {
             self.lock().forget_last();
             return Ok(());
         }

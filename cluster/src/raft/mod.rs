@@ -12,52 +12,45 @@
 //! 4. Requests from peers go to [`Core::handle`] and [`Core::receive_snapshot`]; proposals to [`Core::propose`].
 //! 5. [`Core::fatal`] is watched: once it is raised the process ends. [`Core::stop`] ends in good order.
 
-mod agreement;
-mod aside;
-mod cluster;
 mod convert;
 mod core;
-#[cfg(test)]
-#[allow(clippy::unwrap_used)]
-mod disk_tests;
+mod disk_reserve;
 mod fatal;
-mod keep;
+mod index_watch;
+#[cfg(feature = "injected-bugs")]
+mod injected_bugs;
 pub mod log;
-mod machine;
 mod members;
 #[cfg(any(test, feature = "sim"))]
 pub mod memory_log;
-mod mend;
 mod metrics;
-#[cfg(feature = "planted")]
-mod misbehave;
 mod network;
-mod pace;
 mod pipeline;
-mod replica;
-mod room;
-mod rows;
 mod setup;
-mod signal;
 mod snapshot;
+mod snapshot_policy;
+mod state;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;
 mod types;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 pub use self::core::{Core, StateParts};
-pub use agreement::Verdict;
+pub use disk_reserve::DiskReserve;
 pub use fatal::Fatal;
-pub use keep::{AppliedStore, OnDisk, Replacement, StateSnapshot, Values, in_memory, stub};
-pub use machine::Recovered;
-pub use network::{Appends, CallError, Peer, PeerTransport, Replies, Rpc};
-#[cfg(test)]
-pub use replica::hash_of;
-pub use replica::{RowChange, Rows, on_disk, row_hash};
-pub use room::DiskReserve;
-pub use rows::{ClusterRows, MACHINE as MACHINE_ROWS, is_request_row};
 #[cfg(any(test, feature = "sim"))]
-pub use signal::Signal;
+pub use index_watch::Signal;
+pub use network::{Appends, CallError, Peer, PeerTransport, Replies, Rpc};
+pub use state::applied_store::{AppliedStore, OnDisk, Replacement, StateSnapshot, Values, in_memory, stub};
+pub use state::machine::Recovered;
+#[cfg(test)]
+pub use state::replica::hash_of;
+pub use state::replica::{RowChange, Rows, on_disk, row_hash};
+pub use state::rows::{ClusterRows, MACHINE as MACHINE_ROWS, is_request_row};
+pub use state::state_check::Verdict;
 
 pub use snapshot::{SnapshotData, SnapshotReader, SnapshotSink, Snapshots, Unfinished, Writing};
 pub use types::NodeRecord;

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 
-use super::keep::StateSnapshot;
+use super::state::applied_store::StateSnapshot;
 use crate::envelope::wire::StateHeadV1;
 
 /// The bytes of one whole snapshot. Clones are handles to the same bytes; an open handle outlives the file's name.

@@ -3,42 +3,42 @@
 //! For this crate's own tests, and, behind the feature `sim`, for the chaos harness. A [`World`] has nodes, a network
 //! and disks; what is written, which faults come and what is judged is left to its user. One seed derives a whole run.
 
-mod ask;
+mod client;
 mod clock;
-mod dice;
 mod disk;
 mod member;
 mod net;
+mod rng;
 mod scoped;
 mod world;
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
-mod differences;
+mod divergence;
 #[cfg(test)]
 mod ledger;
+#[cfg(test)]
+mod run;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod scenarios;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
-#[cfg(test)]
-mod trial;
 
 use std::time::Duration;
 
 use openraft::AsyncRuntime;
 use openraft_rt_sim::SimInstant;
 
-pub use ask::Sight;
-pub use dice::Dice;
+pub use client::Sight;
 pub use disk::Disk;
 #[cfg(test)]
 pub(crate) use disk::{MemoryStore, MemoryValues};
 #[cfg(test)]
 pub use ledger::Ledger;
 pub use net::Net;
+pub use rng::Dice;
 use scoped::{Scoped, panics};
 pub use world::{Setup, World};
 

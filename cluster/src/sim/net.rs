@@ -14,8 +14,8 @@ use openraft::AsyncRuntime;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
-use super::dice::Dice;
 use super::member::Member;
+use super::rng::Dice;
 use super::scoped::{Scope, Scoped};
 use crate::limits::{APPEND_MAX, APPENDS_UNDER_WAY_MAX};
 use crate::raft::{Appends, CallError, CoreError, Peer, PeerTransport, Replies, Rpc, SnapshotData};

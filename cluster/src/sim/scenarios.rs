@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use openraft::{AsyncRuntime, Instant};
 
+use super::run::{Plan, SimCore, Trial, write_once};
 use super::scoped::Scoped;
-use super::trial::{Plan, SimCore, Trial, write_once};
 use super::world::record;
 use crate::NodeId;
 use crate::envelope::ApplyResult;

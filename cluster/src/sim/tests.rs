@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::trial::{self, Plan, run};
+use super::run::{self, Plan, run};
 
 fn plan(seed: u64) -> Plan {
     Plan {
@@ -24,7 +24,7 @@ fn nothing_acknowledged_is_lost_whatever_fails() {
         Some(seed) => seed..seed + 1,
         None => 0..number("ARGOSY_SIM_SEEDS").unwrap_or(8),
     };
-    let mut total = trial::Report::default();
+    let mut total = run::Report::default();
     for seed in seeds {
         match run(plan(seed)) {
             Ok(report) => {

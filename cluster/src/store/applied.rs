@@ -2,7 +2,7 @@
 //! its rows fits; else it is moved aside and the state is rebuilt from the newest snapshot and the log.
 //!
 //! Nothing waits for sled: changes are taken into layers in memory, and a thread writes them some time later, the last
-//! value of each row once. How the layers work is in `layers`.
+//! value of each row once. How the layers work is in `write_buffer`.
 
 use std::fs::{self, File};
 use std::io;
@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use rustix::fs::FallocateFlags;
 
-use super::layers::{Layers, Room};
-use super::{copies, packs, sync_folder};
+use super::write_buffer::{Layers, Room};
+use super::{packs, quarantine, sync_folder};
 use crate::envelope::wire::{Framed, StateHeadV1};
 use crate::limits::{APPLIED_BATCH_ROWS, APPLIED_CACHE_BYTES, APPLIED_LOCK_MAX, APPLIED_ROOM_BYTES};
 use crate::raft::{AppliedStore, Fatal, OnDisk, Recovered, Replacement, RowChange, Rows, Values, in_memory, row_hash};
@@ -57,8 +57,8 @@ impl SledStore {
         } else if path.exists() {
             tracing::info!("no clean stop: the applied state is rebuilt from snapshot and log");
         }
-        copies::move_aside(folder, &path)?;
-        copies::make_room(folder)?;
+        quarantine::move_aside(folder, &path)?;
+        quarantine::make_room(folder)?;
         let store = guard(|| Self::create(&path, &marker, on_disk, &fatal))?;
         Ok((store, None))
     }
@@ -262,7 +262,7 @@ fn room_of(path: &Path) -> Room {
                 APPLIED_ROOM_BYTES,
             )?)
         });
-        copies::found_room(reserved)
+        quarantine::found_room(reserved)
     })
 }
 

@@ -4,11 +4,11 @@
 //! The log is in `raft::log`; what the rows mean is in `raft::replica`.
 
 mod applied;
-mod copies;
 pub mod format;
-mod layers;
 mod packs;
+mod quarantine;
 mod snapshots;
+mod write_buffer;
 
 use std::fs::File;
 use std::io;

@@ -1,7 +1,7 @@
 //! How rows stand in sled. Those that come at the end and go at the beginning, histories and request ids, stand many to a
 //! record: they are most of what a busy node writes, and a record costs nearly the same whatever it holds.
 //!
-//! A pack has the key of its first row behind [`PACK`]. When rows are written is left to `layers`.
+//! A pack has the key of its first row behind [`PACK`]. When rows are written is left to `write_buffer`.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -26,7 +26,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::messages::{Messages, asking};
-use super::reach::Reach;
+use super::reachability::Reach;
 use super::stream::{Outgoing, upload, whole};
 use super::{CallError, Credentials, Lane, NOT_A_MEMBER, Peer, PeerTable, Peers, limits, tls};
 use crate::identity::{ClusterId, server_name};

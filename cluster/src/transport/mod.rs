@@ -7,10 +7,10 @@
 //! table with that certificate's fingerprint. Without a certificate only `POST /join` is answered.
 
 mod client;
-mod doorstep;
+mod handshake_limits;
 pub(crate) mod limits;
 mod messages;
-mod reach;
+mod reachability;
 mod server;
 mod stream;
 #[cfg(test)]

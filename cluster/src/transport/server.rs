@@ -20,7 +20,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use super::doorstep::{HandshakeLimiter, Place};
+use super::handshake_limits::{HandshakeLimiter, Place};
 use super::messages::{Answers, Messages, answering};
 use super::{Credentials, Incoming, NOT_A_MEMBER, PeerTable, Peers, REMOVED, Refusal, Service, limits, tls};
 use crate::identity::ClusterId;

@@ -8,7 +8,7 @@ use zeroize::Zeroizing;
 
 use super::{Export, Request};
 use crate::admin::problem::{Problem, ProblemKind};
-use crate::admin::{border, limits};
+use crate::admin::{crypto, limits};
 use crate::catalog::PasswordHash;
 
 /// A secret string in a request. It is wiped when dropped.
@@ -110,7 +110,7 @@ impl Request<'_> {
             if matches!(password, Update::Set(_)) {
                 return Err(self.invalid("password_hash", "conflicts with `password`; give one of the two"));
             }
-            let hash = border::password_hash(&hash).map_err(|error| self.invalid("password_hash", error))?;
+            let hash = crypto::password_hash(&hash).map_err(|error| self.invalid("password_hash", error))?;
             return Ok(Password::Replace(Some(hash)));
         }
         let max_bytes = limits::PASSWORD_BYTES_MAX;

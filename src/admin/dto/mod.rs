@@ -20,10 +20,10 @@ use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
 pub use self::kinds::authority::{CrlError, check_crl};
+use super::cluster_handle::ClusterPort;
 use super::limits;
-use super::port::ClusterPort;
 use super::problem::{Problem, ProblemKind};
-use super::select::{Page, Selection, Takes};
+use super::request::list_query::{Page, Selection, Takes};
 use crate::catalog::{FieldError, Kind, Object, ObjectKey, Registered, Secret, Spec, View};
 use crate::clock::UnixMillis;
 use crate::ids::Name;

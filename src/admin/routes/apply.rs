@@ -17,13 +17,13 @@ use serde_json::Value;
 
 use super::Route;
 use super::object::{Wanted, build, read_only, take};
-use crate::admin::change::{self, Change};
+use crate::admin::changes::plan;
+use crate::admin::changes::propose::{self, Change};
 use crate::admin::dto::fields::Fields;
 use crate::admin::dto::schema;
 use crate::admin::openapi::{self, Doc, named};
-use crate::admin::plan;
 use crate::admin::problem::{Problem, ProblemKind};
-use crate::admin::query::{Options, PlanQuery, Write};
+use crate::admin::request::query::{Options, PlanQuery, Write};
 use crate::catalog::limits::STEPS_MAX;
 use crate::catalog::{Expected, Kind, ObjectKey, Transaction, View};
 use crate::ids::Name;
@@ -84,7 +84,7 @@ async fn apply(Options(options): Options<PlanQuery>, write: Write) -> Result<Res
         secrets,
         again: false,
     };
-    change::answer(&api, &caller, change).await
+    propose::answer(&api, &caller, change).await
 }
 
 /// What is as it is asked for is only expected to stay so. Put anew it would count as changed: a file that is applied

@@ -15,11 +15,13 @@ use serde_json::{Value, json};
 
 use super::Route;
 use super::apply::parse_key;
-use crate::admin::caller::Caller;
+use crate::admin::changes::propose;
 use crate::admin::openapi::{Doc, fields, list, of_type};
 use crate::admin::problem::{Problem, ProblemKind};
-use crate::admin::query::{self, Consistency, Options, ReadQuery};
-use crate::admin::{AdminApi, change, dto, limits, select};
+use crate::admin::request::list_query;
+use crate::admin::request::query::{self, Consistency, Options, ReadQuery};
+use crate::admin::security::authn::Caller;
+use crate::admin::{AdminApi, dto, limits};
 use crate::catalog::{AdminRole, Kind, Object, ObjectKey, Secret, Spec};
 
 /// Its route.
@@ -62,7 +64,7 @@ async fn export(
         caller.need(AdminRole::Owner)?;
         caller.confirm(&api, AdminRole::Owner).await?;
     }
-    let limit = query.limit.as_deref().map_or(Ok(limits::PAGE_MAX), select::limit)?;
+    let limit = query.limit.as_deref().map_or(Ok(limits::PAGE_MAX), list_query::limit)?;
     let after = query.after.as_deref().map(behind).transpose()?;
     let read = ReadQuery {
         consistency: query.consistency,
@@ -104,7 +106,7 @@ async fn export(
         }
     }
     let body = json!({ "revision": view.revision, "objects": objects, "omitted": omitted, "next": next });
-    Ok(change::json(StatusCode::OK, &body))
+    Ok(propose::json(StatusCode::OK, &body))
 }
 
 /// Where a page begins: `KIND/NAME`.

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::Route;
 use crate::admin::AdminApi;
-use crate::admin::change;
+use crate::admin::changes::propose;
 use crate::admin::openapi::{Doc, fields, list, of_type};
 
 /// Its routes.
@@ -38,14 +38,14 @@ pub fn routes() -> Vec<Route> {
 }
 
 async fn live() -> Response {
-    change::json(StatusCode::OK, &json!({ "live": true }))
+    propose::json(StatusCode::OK, &json!({ "live": true }))
 }
 
 /// Does not depend on a quorum, or the balancer would remove the survivors.
 async fn ready(State(api): State<Arc<AdminApi>>) -> Response {
     let reasons = (api.health.ready)().reasons;
     let ready = reasons.is_empty();
-    change::json(status(ready), &json!({ "ready": ready, "reasons": reasons }))
+    propose::json(status(ready), &json!({ "ready": ready, "reasons": reasons }))
 }
 
 async fn cluster(State(api): State<Arc<AdminApi>>) -> Response {
@@ -57,7 +57,7 @@ async fn cluster(State(api): State<Arc<AdminApi>>) -> Response {
         "applied": now.applied,
         "members": now.members.len(),
     });
-    change::json(status(now.quorum), &body)
+    propose::json(status(now.quorum), &body)
 }
 
 async fn metrics(State(api): State<Arc<AdminApi>>) -> Response {

@@ -12,14 +12,15 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Route;
-use crate::admin::difference::Difference;
+use crate::admin::changes::diff::Difference;
+use crate::admin::changes::history::{self, Placed};
+use crate::admin::changes::propose;
 use crate::admin::dto::{self, schema};
-use crate::admin::history::{self, Placed};
 use crate::admin::openapi::{Doc, fields, list, named, of_type};
 use crate::admin::problem::{Problem, ProblemKind};
-use crate::admin::query::{Options, PathPart};
-use crate::admin::select::{self, Glob};
-use crate::admin::{AdminApi, change, limits};
+use crate::admin::request::list_query::{self, Glob};
+use crate::admin::request::query::{Options, PathPart};
+use crate::admin::{AdminApi, limits};
 use crate::catalog::history::Record;
 use crate::catalog::{Kind, ObjectKey, Spec};
 use crate::ids::Name;
@@ -77,7 +78,10 @@ async fn entries_list(
     State(api): State<Arc<AdminApi>>,
     Options(query): Options<HistoryQuery>,
 ) -> Result<Response, Problem> {
-    let limit = query.limit.as_deref().map_or(Ok(limits::PAGE_DEFAULT), select::limit)?;
+    let limit = query
+        .limit
+        .as_deref()
+        .map_or(Ok(limits::PAGE_DEFAULT), list_query::limit)?;
     let pattern = query.name.as_deref().map(Glob::parse).transpose()?;
     let mut from = match query.after.as_deref() {
         None => Some((u64::MAX, u32::MAX)),
@@ -112,7 +116,7 @@ async fn entries_list(
         }
     }
     let body = json!({ "entries": entries, "next": next });
-    Ok(change::json(StatusCode::OK, &body))
+    Ok(propose::json(StatusCode::OK, &body))
 }
 
 /// A read of the history says what was committed when it was asked, as any other.
@@ -162,7 +166,7 @@ async fn revision_read(
     let limit = query
         .limit
         .as_deref()
-        .map_or(Ok(limits::HISTORY_PAGE_DEFAULT), select::limit)?;
+        .map_or(Ok(limits::HISTORY_PAGE_DEFAULT), list_query::limit)?;
     let after = query.after.as_deref().map(place).transpose()?.map(|(_, index)| index);
     confirmed(&api).await?;
     let found = history::of_revision(&api, revision).await?;
@@ -187,7 +191,7 @@ async fn revision_read(
         "objects": objects,
         "next": next.flatten(),
     });
-    Ok(change::json(StatusCode::OK, &body))
+    Ok(propose::json(StatusCode::OK, &body))
 }
 
 fn object(record: &Record) -> Value {
@@ -227,7 +231,7 @@ async fn diff(State(api): State<Arc<AdminApi>>, Options(query): Options<DiffQuer
     let mut body = Difference::of(key, before.as_ref(), after.as_ref()).to_json();
     body["from"] = query.from.into();
     body["to"] = to.into();
-    Ok(change::json(StatusCode::OK, &body))
+    Ok(propose::json(StatusCode::OK, &body))
 }
 
 /// What an object was at a revision.

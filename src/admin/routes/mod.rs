@@ -1,4 +1,4 @@
-//! All routes of the admin API, one file a noun. Who may use which stands in `roles`.
+//! All routes of the admin API, one file a noun. Who may use which stands in `route_authz`.
 
 pub mod apply;
 pub mod export;
@@ -20,9 +20,9 @@ use axum::extract::Request;
 use axum::routing::MethodRouter;
 
 use super::AdminApi;
-use super::caller::guard;
 use super::openapi::Doc;
 use super::problem::{Problem, ProblemKind};
+use super::security::authn::guard;
 
 /// One method on one path.
 pub struct Route {

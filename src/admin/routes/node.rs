@@ -18,15 +18,15 @@ use serde_json::{Map, Value, json};
 
 use super::Route;
 use super::status::{member, name_of};
-use crate::admin::caller::Caller;
-use crate::admin::change::{self, RequestFingerprint};
+use crate::admin::changes::propose::{self, RequestFingerprint};
 use crate::admin::dto::fields::Fields;
 use crate::admin::dto::schema;
 use crate::admin::openapi::{Doc, fields, list, of_type};
 use crate::admin::problem::{Problem, ProblemKind};
-use crate::admin::query::{self, Options, PathPart};
-use crate::admin::select::{self, Glob};
-use crate::admin::{AdminApi, border, limits, reseal};
+use crate::admin::request::list_query::{self, Glob};
+use crate::admin::request::query::{self, Options, PathPart};
+use crate::admin::security::authn::Caller;
+use crate::admin::{AdminApi, crypto, limits, reseal};
 use crate::catalog::{AdminRole, Object, Spec};
 use crate::events::Event;
 use crate::units::TimeSpan;
@@ -71,7 +71,10 @@ struct NodeQuery {
 }
 
 async fn list_nodes(State(api): State<Arc<AdminApi>>, Options(query): Options<NodeQuery>) -> Result<Response, Problem> {
-    let limit = query.limit.as_deref().map_or(Ok(limits::PAGE_DEFAULT), select::limit)?;
+    let limit = query
+        .limit
+        .as_deref()
+        .map_or(Ok(limits::PAGE_DEFAULT), list_query::limit)?;
     let name = query.name.as_deref().map(Glob::parse).transpose()?;
     let now = api.cluster.status();
     let members = now.members.iter().filter(|(id, member)| {
@@ -87,7 +90,7 @@ async fn list_nodes(State(api): State<Arc<AdminApi>>, Options(query): Options<No
         .into_iter()
         .map(|(id, known)| member(&now, *id, known))
         .collect();
-    Ok(change::json(
+    Ok(propose::json(
         StatusCode::OK,
         &json!({ "nodes": nodes, "next": next.flatten() }),
     ))
@@ -144,7 +147,7 @@ async fn remove(
         });
         removed
     };
-    let (id, name) = change::to_its_end(removing).await?;
+    let (id, name) = propose::to_its_end(removing).await?;
     // The removed node may hold the old data key, so nothing may stay sealed with it.
     let mut body = json!({ "removed": id, "name": name });
     // What this node had applied before may be an old state with an old data key.
@@ -162,7 +165,7 @@ async fn remove(
             body["unconfirmed"] = state.into();
         }
     }
-    Ok(change::json(StatusCode::OK, &body))
+    Ok(propose::json(StatusCode::OK, &body))
 }
 
 /// Removes the node that a path names; gives its id and its name.
@@ -202,10 +205,10 @@ fn reseal_label(object: &Object<Spec>) -> String {
 async fn reseal_one(api: &Arc<AdminApi>, caller: &Caller, object: &Object<Spec>) -> Result<(), Problem> {
     let transaction = reseal::transaction(&*api.cluster, object).await;
     let transaction = transaction.map_err(|error| Problem::new(ProblemKind::NodeOperationFailed, error.to_string()))?;
-    let request = border::random().map(RequestId);
+    let request = crypto::random().map(RequestId);
     let request = request.map_err(|error| Problem::new(ProblemKind::Internal, error.to_string().to_string()))?;
     let request = RequestFingerprint::new(api, request, caller, &[b"reseal", reseal_label(object).as_bytes()]).await?;
-    change::make(api, caller, transaction, request).await.map(|_| ())
+    propose::make(api, caller, transaction, request).await.map(|_| ())
 }
 
 async fn lead(
@@ -221,8 +224,8 @@ async fn lead(
         });
         moved
     };
-    let leader = change::to_its_end(moving).await?;
-    Ok(change::json(StatusCode::OK, &json!({ "leader": leader })))
+    let leader = propose::to_its_end(moving).await?;
+    Ok(propose::json(StatusCode::OK, &json!({ "leader": leader })))
 }
 
 /// Makes the node that a path names the leader; gives its name.
@@ -263,8 +266,8 @@ async fn join_token(
         });
         token
     };
-    let token = change::to_its_end(issuing).await?;
-    Ok(change::json(
+    let token = propose::to_its_end(issuing).await?;
+    Ok(propose::json(
         StatusCode::OK,
         &json!({ "token": token, "ttl": TimeSpan::secs(seconds) }),
     ))

@@ -11,16 +11,18 @@ use http::{HeaderMap, HeaderValue, StatusCode, header};
 use serde_json::{Map, Value, json};
 
 use super::Route;
-use crate::admin::caller::Caller;
-use crate::admin::change::{self, Change, NewSecret};
+use crate::admin::changes::merge;
+use crate::admin::changes::propose::{self, Change, NewSecret};
+use crate::admin::changes::retry::Tries;
 use crate::admin::dto::fields::Fields;
 use crate::admin::dto::{self, Built, ParseContext, schema};
 use crate::admin::openapi::{self, Doc, named};
 use crate::admin::problem::{Problem, ProblemKind};
-use crate::admin::query::{self, Options, PathPart, ReadQuery, WriteQuery};
-use crate::admin::select::Selection;
-use crate::admin::tries::Tries;
-use crate::admin::{AdminApi, etag, limits, merge};
+use crate::admin::request::etag;
+use crate::admin::request::list_query::Selection;
+use crate::admin::request::query::{self, Options, PathPart, ReadQuery, WriteQuery};
+use crate::admin::security::authn::Caller;
+use crate::admin::{AdminApi, limits};
 use crate::catalog::{AdminRole, Expected, Kind, ObjectKey, Spec, Transaction, View};
 
 /// Its routes: five a kind.
@@ -86,7 +88,7 @@ async fn list(
     let view = query::view(&api, &read).await?;
     let page = dto::page(&view, kind, &selection);
     let body = json!({ "revision": view.revision, "objects": page.objects, "next": page.next });
-    Ok(change::json(StatusCode::OK, &body))
+    Ok(propose::json(StatusCode::OK, &body))
 }
 
 async fn read(
@@ -106,7 +108,7 @@ async fn read(
     let mut response = if etag::not_modified(&headers, revision) {
         StatusCode::NOT_MODIFIED.into_response()
     } else {
-        change::json(StatusCode::OK, &object)
+        propose::json(StatusCode::OK, &object)
     };
     if let Ok(tag) = HeaderValue::from_str(&etag::of(revision)) {
         response.headers_mut().insert(header::ETAG, tag);
@@ -335,5 +337,5 @@ async fn remove(
         secrets: Vec::new(),
         again: false,
     };
-    change::answer(&api, &caller, change).await
+    propose::answer(&api, &caller, change).await
 }

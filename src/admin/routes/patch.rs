@@ -12,11 +12,13 @@ use axum::response::Response;
 use http::{HeaderMap, header};
 
 use super::object::{Wanted, build, take};
-use crate::admin::caller::Caller;
+use crate::admin::changes::merge;
+use crate::admin::changes::retry::Tries;
 use crate::admin::problem::{Problem, ProblemKind};
-use crate::admin::query::{self, Options, PathPart, WriteQuery};
-use crate::admin::tries::Tries;
-use crate::admin::{AdminApi, dto, etag, limits, merge};
+use crate::admin::request::etag;
+use crate::admin::request::query::{self, Options, PathPart, WriteQuery};
+use crate::admin::security::authn::Caller;
+use crate::admin::{AdminApi, dto, limits};
 use crate::catalog::{Expected, Kind, ObjectKey, Transaction};
 
 /// The media types of a patch.

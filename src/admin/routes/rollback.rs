@@ -14,16 +14,15 @@ use serde_json::{Map, Value, json};
 
 use super::Route;
 use super::apply::key;
-use crate::admin::change;
+use crate::admin::changes::history::{self, Since};
+use crate::admin::changes::retry::Tries;
+use crate::admin::changes::rollback::target;
+use crate::admin::changes::{plan, propose};
 use crate::admin::dto::fields::Fields;
 use crate::admin::dto::schema;
-use crate::admin::history::{self, Since};
 use crate::admin::openapi::{self, Doc, named, of_type};
-use crate::admin::plan;
 use crate::admin::problem::{Problem, ProblemKind};
-use crate::admin::query::{Options, PlanQuery, Write};
-use crate::admin::rollback::target;
-use crate::admin::tries::Tries;
+use crate::admin::request::query::{Options, PlanQuery, Write};
 use crate::admin::{AdminApi, limits};
 use crate::catalog::limits::STEPS_MAX;
 use crate::catalog::{Expected, Object, ObjectKey, Secret, Spec, Transaction};
@@ -98,7 +97,7 @@ async fn rollback(Options(options): Options<PlanQuery>, write: Write) -> Result<
         let plan = plan::to_json(&plan::differences(&view, &transaction));
         if transaction.puts.is_empty() && transaction.deletes.is_empty() {
             let body = json!({ "revision": view.revision, "plan": plan, "skipped": left });
-            return Ok(change::json(StatusCode::OK, &body));
+            return Ok(propose::json(StatusCode::OK, &body));
         }
         let told = Map::from_iter([("plan".to_owned(), plan), ("skipped".to_owned(), left)]);
         let answer = tries.make_with(&api, &caller, transaction, Vec::new(), told).await;

@@ -14,14 +14,16 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::Route;
-use crate::admin::caller::Caller;
+use crate::admin::changes::propose;
 use crate::admin::openapi::{Doc, fields, list, of_type};
 use crate::admin::peers::{
     self, CLOSE_SESSION, CloseAnswer, CloseQuestion, SESSIONS, SessionsAnswer, SessionsQuestion,
 };
 use crate::admin::problem::{Problem, ProblemKind};
-use crate::admin::query::{Options, PathPart};
-use crate::admin::{AdminApi, change, limits, select};
+use crate::admin::request::list_query;
+use crate::admin::request::query::{Options, PathPart};
+use crate::admin::security::authn::Caller;
+use crate::admin::{AdminApi, limits};
 use crate::catalog::AdminRole;
 use crate::events::Event;
 use crate::ids::SessionId;
@@ -122,7 +124,10 @@ async fn list_sessions(
     State(api): State<Arc<AdminApi>>,
     Options(query): Options<SessionQuery>,
 ) -> Result<Response, Problem> {
-    let limit = query.limit.as_deref().map_or(Ok(limits::PAGE_DEFAULT), select::limit)?;
+    let limit = query
+        .limit
+        .as_deref()
+        .map_or(Ok(limits::PAGE_DEFAULT), list_query::limit)?;
     let question = SessionsQuestion {
         account: query.account,
         service: query.service,
@@ -160,7 +165,7 @@ async fn list_sessions(
         })
         .collect();
     let body = json!({ "sessions": sessions, "count": count, "unreachable": unreachable, "next": next.flatten() });
-    Ok(change::json(StatusCode::OK, &body))
+    Ok(propose::json(StatusCode::OK, &body))
 }
 
 async fn close(
@@ -181,9 +186,9 @@ async fn close(
         });
         closed
     };
-    let node = change::to_its_end(closing).await?;
+    let node = propose::to_its_end(closing).await?;
     let body = json!({ "closed": id.to_string(), "node": node });
-    Ok(change::json(StatusCode::OK, &body))
+    Ok(propose::json(StatusCode::OK, &body))
 }
 
 /// Asks every node to close the session; gives the name of the one that had it.

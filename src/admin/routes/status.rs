@@ -11,9 +11,10 @@ use serde_json::{Value, json};
 
 use super::Route;
 use super::session::{Asked, ask};
+use crate::admin::AdminApi;
+use crate::admin::changes::propose;
 use crate::admin::openapi::{Doc, fields, list, of_type};
 use crate::admin::peers::{ENFORCED, EnforcedQuestion, EnforcementReport};
-use crate::admin::{AdminApi, change};
 
 /// Its route.
 pub fn routes() -> Vec<Route> {
@@ -90,7 +91,7 @@ async fn status(State(api): State<Arc<AdminApi>>) -> Response {
         "workers": (api.health.workers)(),
         "nodes": nodes,
     });
-    change::json(StatusCode::OK, &body)
+    propose::json(StatusCode::OK, &body)
 }
 
 /// A member as JSON.

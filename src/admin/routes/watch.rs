@@ -25,13 +25,14 @@ use serde_json::{Value, json};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 
 use super::Route;
-use crate::admin::caller::Caller;
+use crate::admin::changes::history;
+use crate::admin::changes::watch::{Changes, TooOld};
 use crate::admin::connection::Stopping;
 use crate::admin::openapi::{Doc, of_type};
 use crate::admin::problem::{Problem, ProblemKind};
-use crate::admin::query::{self, Options, ReadQuery};
-use crate::admin::watch::{Changes, TooOld};
-use crate::admin::{AdminApi, dto, history, limits};
+use crate::admin::request::query::{self, Options, ReadQuery};
+use crate::admin::security::authn::Caller;
+use crate::admin::{AdminApi, dto, limits};
 use crate::catalog::apply::authority;
 use crate::catalog::{AdminRole, Kind, ObjectKey};
 

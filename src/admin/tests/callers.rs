@@ -5,7 +5,8 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::admin::{roles, routes};
+use crate::admin::routes;
+use crate::admin::security::route_authz;
 use crate::catalog::Kind;
 use crate::events::Journal;
 
@@ -60,13 +61,13 @@ async fn every_route_is_refused_without_and_with_a_foreign_credential() {
 
 #[tokio::test]
 async fn a_role_may_what_the_table_says_and_no_more() {
-    use crate::admin::roles::Needs;
+    use crate::admin::security::route_authz::Needs;
     use crate::catalog::AdminRole;
     let node = Node::new();
     for role in [AdminRole::Viewer, AdminRole::Operator, AdminRole::Owner] {
         let token = administrator(&node, role.as_str(), role.as_str()).await;
         let header = format!("Bearer {token}");
-        for (method, path, needs) in roles::table() {
+        for (method, path, needs) in route_authz::table() {
             // A name that is nobody's, so that what is allowed fails later, or does no harm.
             let path = path.replace("{name}", "nobody").replace("{id}", ID);
             // A watch that is taken would not end.
@@ -81,8 +82,8 @@ async fn a_role_may_what_the_table_says_and_no_more() {
             );
             assert_ne!(answer.status, 401, "{role:?} {method} {path}");
             assert_eq!(
-                roles::needs("HEAD", &path).is_some(),
-                roles::needs("GET", &path).is_some()
+                route_authz::needs("HEAD", &path).is_some(),
+                route_authz::needs("GET", &path).is_some()
             );
         }
     }
@@ -280,7 +281,7 @@ async fn what_is_done_outside_the_catalog_is_judged_by_a_confirmed_state() {
         token: crate::ids::Name::parse("anna").unwrap(),
         secret_hash,
     };
-    let caller = |secret_hash| crate::admin::caller::Caller {
+    let caller = |secret_hash| crate::admin::security::authn::Caller {
         actor: actor(secret_hash),
         role: crate::catalog::AdminRole::Owner,
         origin: Origin::Remote("192.0.2.9:50000".parse().unwrap()),

@@ -17,9 +17,9 @@ use std::time::Duration;
 use argosy_cluster::RequestId;
 use serde_json::{Value, json};
 
-use super::caller::Origin;
+use super::cluster_handle::ClusterPort;
 use super::limits;
-use super::port::ClusterPort;
+use super::security::authn::Origin;
 use super::testing::{Answer, Node};
 use crate::catalog::{Actor, Ban, BanTarget, Command, Kind, ObjectKey, Outcome, Spec, Transaction};
 use crate::ids::Name;
@@ -69,7 +69,7 @@ async fn by_itself(node: &Node, transaction: Transaction) -> u64 {
         at: node.clock.now(),
         transaction,
     };
-    let id = RequestId(super::border::random().unwrap());
+    let id = RequestId(super::crypto::random().unwrap());
     let proposed = node
         .cluster
         .propose_request(id, [0; 32], command, Duration::from_secs(1));

@@ -6,12 +6,12 @@ use std::sync::atomic::Ordering;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::admin::caller::Caller;
-use crate::admin::change::RequestFingerprint;
+use crate::admin::changes::propose::RequestFingerprint;
+use crate::admin::changes::retry::Tries;
 use crate::admin::dto::Built;
 use crate::admin::problem::ProblemKind;
 use crate::admin::routes::object::take;
-use crate::admin::tries::Tries;
+use crate::admin::security::authn::Caller;
 use crate::catalog::{AdminRole, Expected};
 use crate::events::Journal;
 

@@ -280,7 +280,7 @@ async fn a_watch_with_much_to_tell_ends_when_its_token_does_and_not_when_all_is_
 /// A node whose watches beat often and wait for a reader as long as it is told.
 fn impatient(send_deadline: Duration) -> Node {
     let mut node = Node::new();
-    Arc::get_mut(&mut node.api).unwrap().watch_pace = crate::admin::watch::Pace {
+    Arc::get_mut(&mut node.api).unwrap().watch_pace = crate::admin::changes::watch::Pace {
         heartbeat: Duration::from_millis(1),
         send_deadline,
     };

@@ -5,7 +5,7 @@ use russh::keys::key::safe_rng;
 use russh::keys::ssh_key::certificate::Builder;
 
 use super::*;
-use crate::auth::judge::revalidate_session;
+use crate::auth::revalidate::revalidate_session;
 use crate::auth::tests::World;
 use crate::catalog::Service;
 use crate::catalog::testing::object;

@@ -10,7 +10,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use super::proofs::admitted;
+use super::methods::admitted;
 use super::{AuthError, Authenticator};
 use crate::catalog::{Account, Authority, AuthorityKind, ClientCertificates, Service, View};
 use crate::clock::UnixMillis;

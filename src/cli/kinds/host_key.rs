@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use serde_json::Value;
 
-use crate::admin::border::HostKeyAlgorithm;
+use crate::admin::crypto::HostKeyAlgorithm;
 use crate::cli::error::CliError;
 use crate::cli::input;
 use crate::cli::resource::{Fields, ToPatch, put};

@@ -12,7 +12,6 @@ use argosy_cluster::{Cluster, InitOptions, Passphrase, StartOptions};
 use serde_json::json;
 
 use super::unlock::UnlockArgs;
-use crate::auth;
 use crate::catalog::{
     Actor, AdminRole, Administrator, ApiToken, Catalog, Command, HostKey, Kind, Outcome, SETTINGS_NAME, Secret,
     Service, Settings, Spec, Transaction,
@@ -195,11 +194,11 @@ async fn propose_first(cluster: &Cluster<Catalog>, config: &NodeConfig, sftp_por
     let name = |text: &str| Name::parse(text).map_err(CliError::other);
     let (admin, token_name, key_name) = (name("admin")?, name("first")?, name("ed25519")?);
     let now = Clock::system().now();
-    let (public, private) = auth::generate_host_key("ssh-ed25519").map_err(CliError::other)?;
+    let (public, private) = crate::auth::generate_host_key("ssh-ed25519").map_err(CliError::other)?;
     let sealed = cluster
         .seal(&Secret::context(Kind::HostKey, &key_name), private.as_bytes())
         .map_err(CliError::other)?;
-    let secret = crate::admin::border::new_token().map_err(CliError::other)?;
+    let secret = crate::admin::crypto::new_token().map_err(CliError::other)?;
     let host_key = HostKey {
         certificate: None,
         algorithm: "ssh-ed25519".to_owned(),
@@ -214,7 +213,7 @@ async fn propose_first(cluster: &Cluster<Catalog>, config: &NodeConfig, sftp_por
     };
     let token = ApiToken {
         administrator: admin.clone().into(),
-        secret_hash: crate::admin::border::sha256(secret.as_bytes()),
+        secret_hash: crate::admin::crypto::sha256(secret.as_bytes()),
         expires_at: None,
     };
     let puts = vec![

@@ -18,8 +18,8 @@ use clap::CommandFactory;
 use tokio::sync::watch;
 
 use super::*;
-use crate::admin::border::{HostKeyAlgorithm, generate_host_key};
-use crate::admin::port::ClusterPort;
+use crate::admin::cluster_handle::ClusterPort;
+use crate::admin::crypto::{HostKeyAlgorithm, generate_host_key};
 use crate::admin::serve;
 use crate::admin::testing::Node;
 use crate::events::Journal;
@@ -290,7 +290,7 @@ async fn a_first_hour_of_commands_does_what_it_says() {
     assert_eq!(alice.allowed_networks.len(), 1);
     assert_eq!(alice.max_sessions, None);
     assert_eq!(alice.home.as_ref().unwrap().grants.as_ref().unwrap().len(), 2);
-    let fingerprint = crate::admin::border::fingerprint(&key);
+    let fingerprint = crate::admin::crypto::fingerprint(&key);
     served.run(&format!("account key remove alice {fingerprint}"), 0);
     served.run(&format!("account key remove alice {fingerprint}"), 1);
     served.run("host-key create main", 0);

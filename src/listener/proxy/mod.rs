@@ -1,7 +1,8 @@
 //! The PROXY protocol, versions 1 and 2 (the HAProxy specification, 2020/03/05): bytes to a header, pure.
 //!
-//! Who may send one, and reading it from a socket, are left to [`header`](super::header).
+//! Who may send one, and reading it from a socket, are left to [`read`](super::proxy::read).
 
+pub(super) mod read;
 mod v1;
 mod v2;
 

@@ -6,7 +6,7 @@ use rustls::ServerConfig;
 
 use super::identity::{Chooser, Identity};
 use super::tickets::{Sessions, SharedSecret, Tickets};
-use super::{algorithms, clients};
+use super::{algorithms, client_verifier};
 use crate::catalog::{Authority, ClientCertificates, TlsSettings};
 use crate::clock::Clock;
 use crate::ids::Name;
@@ -54,7 +54,7 @@ impl Built {
             field: unfit.field.to_string(),
             reason: unfit.reason,
         })?;
-        let verifier = clients::verifier(settings.client_certificates, &ingredients.authorities, &provider)?;
+        let verifier = client_verifier::verifier(settings.client_certificates, &ingredients.authorities, &provider)?;
         let trust = trust(settings.client_certificates, &ingredients.authorities);
         let mut config = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&algorithms::versions(settings))

@@ -4,7 +4,7 @@
 //! certificate is, to `auth`.
 
 pub mod algorithms;
-mod clients;
+mod client_verifier;
 mod config;
 mod identity;
 pub mod limits;

@@ -7,7 +7,7 @@ use crate::catalog::View;
 use crate::clock::{Clock, UnixMillis};
 use crate::events::Journal;
 use crate::events::metrics::Metrics;
-use crate::node::clocks::Clocks;
+use crate::node::cluster::clock_skew::Clocks;
 
 #[test]
 fn a_scrape_reports_state_and_counters() {
@@ -52,7 +52,7 @@ fn a_scrape_reports_state_and_counters() {
         sessions(samples, ["ftp", "ftp"].into_iter());
         storages(samples, names.iter(), |name| name.as_str() == "disk");
         clocks.report_metrics(samples);
-        crate::node::bans::report_metrics(samples, &View::default(), UnixMillis(0));
+        crate::node::accounts::bans::report_metrics(samples, &View::default(), UnixMillis(0));
     });
     let text = metrics.render();
     for line in [

@@ -3,7 +3,7 @@
 //! How a reply is written is left to `wire`.
 
 use super::wire::Reply;
-use crate::protocols::failed;
+use crate::protocols::error_log;
 use crate::session::Session;
 use crate::vfs::VfsError;
 
@@ -38,7 +38,7 @@ pub fn of(error: &VfsError) -> Reply {
 
 /// The reply to what was refused; a failure of a storage is logged.
 pub fn refusal(error: &VfsError, session: &Session) -> Reply {
-    failed::note(error, session);
+    error_log::note(error, session);
     of(error)
 }
 

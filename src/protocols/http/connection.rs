@@ -17,12 +17,12 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::answer::{self, Response};
-use super::gauge::{Activity, Counted, Holding, Verdict, Watch, Working};
+use super::activity::{Activity, Counted, Holding, Verdict, Watch, Working};
 use super::limits::{
     CONNECTION_BUFFER_BYTES, CONNECTION_WINDOW_BYTES, HEAD_BYTES_MAX, STREAM_WINDOW_BYTES, STREAMS_MAX, WATCH_EVERY,
 };
-use super::{HttpService, dav, files, own, pages, web_session};
+use super::response::{self, Response};
+use super::{HttpService, account_api, dav, files, pages, web_session};
 use crate::catalog::{ClientCertificates, HttpSettings, Object, Service};
 use crate::listener::{Accepted, Permit};
 use crate::vfs::Vfs;
@@ -225,7 +225,7 @@ async fn handle(connection: Arc<Connection>, request: Request<Incoming>) -> Resu
     headers.insert(header::SERVER, fixed("Argosy"));
     if connection.secure && !http.hsts.0.is_zero() {
         let value = format!("max-age={}", http.hsts.0.as_secs());
-        answer::set(&mut answer, header::STRICT_TRANSPORT_SECURITY, &value);
+        response::set(&mut answer, header::STRICT_TRANSPORT_SECURITY, &value);
     }
     // A stranger may ask for many pages and take none.
     let held = (!connection.has_signed_in()).then(|| connection.hold());
@@ -239,8 +239,8 @@ fn refused_at_once(request: &Request<Incoming>) -> Option<Response> {
     let both = headers.contains_key(header::TRANSFER_ENCODING) && headers.contains_key(header::CONTENT_LENGTH);
     if old && (both || headers.get_all(header::CONTENT_LENGTH).iter().count() > 1) {
         let detail = "the request says the length of its body twice; say it once";
-        let mut answer = answer::problem(StatusCode::BAD_REQUEST, "ambiguous-length", detail);
-        answer::set(&mut answer, header::CONNECTION, "close");
+        let mut answer = response::problem(StatusCode::BAD_REQUEST, "ambiguous-length", detail);
+        response::set(&mut answer, header::CONNECTION, "close");
         return Some(answer);
     }
     let lines = headers
@@ -249,13 +249,13 @@ fn refused_at_once(request: &Request<Incoming>) -> Option<Response> {
     if lines.sum::<usize>() > HEAD_BYTES_MAX {
         let detail = format!("the head of the request has more than {HEAD_BYTES_MAX} bytes");
         let status = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
-        return Some(answer::problem(status, "too-long", &detail));
+        return Some(response::problem(status, "too-long", &detail));
     }
     let uri = request.uri();
     let target = uri.path_and_query().map_or(0, |target| target.as_str().len());
     if target > HEAD_BYTES_MAX / 2 {
         let detail = "the target of the request is too long";
-        return Some(answer::problem(StatusCode::URI_TOO_LONG, "too-long", detail));
+        return Some(response::problem(StatusCode::URI_TOO_LONG, "too-long", detail));
     }
     None
 }
@@ -272,9 +272,9 @@ async fn route(connection: &Arc<Connection>, http: &HttpSettings, request: Reque
         if http.file_api || (http.file_manager && web_session::is_shown(connection, request.headers())) {
             return files::answer(connection, request).await;
         }
-    } else if path.strip_prefix(own::PREFIX).is_some_and(is_below) {
+    } else if path.strip_prefix(account_api::PREFIX).is_some_and(is_below) {
         if http.file_api || http.webdav || http.file_manager {
-            return Box::pin(own::api::answer(connection, request)).await;
+            return Box::pin(account_api::api::answer(connection, request)).await;
         }
     } else if http.webdav && path.strip_prefix(dav::PREFIX).is_some_and(is_below) {
         return Box::pin(dav::answer(connection, request)).await;
@@ -285,7 +285,7 @@ async fn route(connection: &Arc<Connection>, http: &HttpSettings, request: Reque
     } else if http.file_manager {
         return Box::pin(pages::answer(connection, request)).await;
     }
-    answer::problem(StatusCode::NOT_FOUND, "not-found", "nothing is served under this path")
+    response::problem(StatusCode::NOT_FOUND, "not-found", "nothing is served under this path")
 }
 
 /// Whether what follows a face's prefix is its own.
@@ -303,12 +303,12 @@ fn redirect(request: &Request<Incoming>, port: u16) -> Response {
         .and_then(|host| host.parse::<http::uri::Authority>().ok());
     let Some(host) = host.filter(|host| !host.as_str().contains('@')) else {
         let detail = "the request names no host to go on to by HTTPS";
-        return answer::problem(StatusCode::BAD_REQUEST, "no-host", detail);
+        return response::problem(StatusCode::BAD_REQUEST, "no-host", detail);
     };
     let target = request.uri().path_and_query().map_or("/", |target| target.as_str());
     let port = if port == 443 { String::new() } else { format!(":{port}") };
-    let mut answer = answer::empty(StatusCode::PERMANENT_REDIRECT);
-    answer::set(
+    let mut answer = response::empty(StatusCode::PERMANENT_REDIRECT);
+    response::set(
         &mut answer,
         header::LOCATION,
         &format!("https://{}{port}{target}", host.host()),

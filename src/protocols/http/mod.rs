@@ -1,22 +1,22 @@
 //! HTTP and HTTPS: one service with several faces over the same files.
 //!
-//! `connection` carries, `target` and `conditions` read a request, `sign_in` and `web_session` say who asks, `files` is
-//! the file API, `dav` is WebDAV, `own` what an account changes of itself, and `pages` the file manager for people.
+//! `connection` carries, `uri` and `conditions` read a request, `auth` and `web_session` say who asks, `files` is
+//! the file API, `dav` is WebDAV, `account_api` what an account changes of itself, and `pages` the file manager for people.
 //! Accepting connections and TLS are left to `listener`, proofs to `auth`, files to `vfs`.
 
-mod answer;
+mod account_api;
+mod activity;
+mod auth;
 mod conditions;
 mod connection;
 mod dav;
 mod files;
-mod gauge;
-mod kept;
 pub mod limits;
-mod own;
 mod pages;
-mod sign_in;
+mod response;
+mod session_cache;
 pub mod status;
-mod target;
+mod uri;
 mod web_session;
 
 use std::sync::{Arc, Weak};
@@ -30,7 +30,7 @@ use crate::ids::Name;
 use crate::listener::{Accepted, AdmissionPolicy, LogLimiter, Security, Serve, ServeError, Serving, TlsSource};
 use crate::protocols::ServiceContext;
 use files::Ahead;
-use kept::SessionCache;
+use session_cache::SessionCache;
 
 /// One service of the kinds `http` and `https`.
 pub struct HttpService {

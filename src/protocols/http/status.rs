@@ -4,9 +4,9 @@
 
 use http::StatusCode;
 
-use super::answer::{self, Response};
+use super::response::{self, Response};
 use crate::path::VirtualPath;
-use crate::protocols::failed;
+use crate::protocols::error_log;
 use crate::session::Session;
 use crate::vfs::VfsError;
 
@@ -39,20 +39,20 @@ pub fn of(error: &VfsError) -> (StatusCode, &'static str) {
 /// The refusal as an answer; a failure of a storage is logged, and its inner text stays in the log.
 pub fn refusal(error: &VfsError, session: &Session) -> Response {
     let (status, word) = of(error);
-    answer::problem(status, word, &detail(error, session))
+    response::problem(status, word, &detail(error, session))
 }
 
 /// The same where a request names several paths: says which one it was.
 pub fn refusal_of(path: &VirtualPath, error: &VfsError, session: &Session) -> Response {
     let (status, word) = of(error);
     let path = String::from_utf8_lossy(path.as_bytes());
-    answer::problem(status, word, &format!("`{path}`: {}", detail(error, session)))
+    response::problem(status, word, &format!("`{path}`: {}", detail(error, session)))
 }
 
 fn detail(error: &VfsError, session: &Session) -> String {
     match error {
         VfsError::Io(_) => {
-            failed::note(error, session);
+            error_log::note(error, session);
             "the storage failed; the server's log says why".to_owned()
         }
         VfsError::Revoked(_) => "the session has ended; sign in again".to_owned(),

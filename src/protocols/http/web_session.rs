@@ -2,7 +2,7 @@
 //! a quorum.
 //!
 //! The cookie says who proved what; whether that still lets anybody in is judged at each request by `auth`. Forms and
-//! pages are left to `pages`, proofs sent with each request to `sign_in`.
+//! pages are left to `pages`, proofs sent with each request to `auth`.
 
 use std::sync::Arc;
 
@@ -12,17 +12,17 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::request::Parts;
 use http::{HeaderMap, Method, header};
 
-use super::answer::{self, Response};
+use super::auth::{self, Failed, NoSession};
 use super::connection::Connection;
-use super::kept::{Mark, SessionGuard};
 use super::limits::COOKIE_BYTES_MAX;
-use super::sign_in::{self, Failed, NoSession};
-use super::target::encode;
+use super::response::{self, Response};
+use super::session_cache::{Mark, SessionGuard};
+use super::uri::encode;
 use crate::auth::{AuthError, Joined};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 use crate::listener::tls::SharedSecret;
-use crate::protocols::held::NotLocked;
+use crate::protocols::locks::NotLocked;
 use crate::session::{CloseReason, Credential, Principal, WebSessionId};
 
 const CONTEXT: &[u8] = b"web session 1";
@@ -242,7 +242,7 @@ pub async fn begin(
     let web = web.ok_or_else(|| because("no web session can begin from this proof"))?;
     let sealed = web.seal(&service.node.secret, &service.name);
     let sealed = sealed.ok_or_else(|| because("this node does not hold the cluster's key yet"))?;
-    let live = sign_in::begin(connection, principal.clone(), method, web.id).await?;
+    let live = auth::begin(connection, principal.clone(), method, web.id).await?;
     connection.signed_in();
     let mark = mark(connection, &sealed);
     live.session().of_web(web.web_id());
@@ -269,7 +269,7 @@ fn set(connection: &Connection, value: &str, seconds: i64, answer: &mut Response
     let secure = if connection.is_secure() { "; Secure" } else { "" };
     let name = cookie_name(connection);
     let cookie = format!("{name}={value}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}");
-    answer::set(answer, header::SET_COOKIE, &cookie);
+    response::set(answer, header::SET_COOKIE, &cookie);
 }
 
 /// Whether a request that changes something was sent by a page of ours: browsers say so, and nothing else counts.
@@ -314,7 +314,7 @@ pub async fn session(connection: &Connection, head: &Parts) -> Result<Arc<Sessio
         if is_foreign(connection, head) {
             return Err(NoSession::Forged);
         }
-        return sign_in::session(connection, &head.headers).await;
+        return auth::session(connection, &head.headers).await;
     }
     if !only_looks(&head.method) && !is_ours(connection, head) {
         return Err(NoSession::Forged);
@@ -361,7 +361,7 @@ pub async fn by_cookie(
     if headers.get(PAGE_OF).is_some_and(is_other) {
         return Err(NoSession::Other(web.account));
     }
-    if web.password.is_some() && sign_in::must_change(connection, &web.account) {
+    if web.password.is_some() && auth::must_change(connection, &web.account) {
         return Err(NoSession::Over);
     }
     let kept = &connection.service.kept;
@@ -375,7 +375,7 @@ pub async fn by_cookie(
         return Ok((web, live));
     }
     let principal = web.principal(connection).map_err(|_| NoSession::Over)?;
-    let begun = sign_in::begin(connection, principal, "web session", web.id).await;
+    let begun = auth::begin(connection, principal, "web session", web.id).await;
     let begun = begun.map_err(|failed| match failed {
         Failed::TooMany(text) => NoSession::TooMany(text),
         Failed::Because(_) => NoSession::Over,

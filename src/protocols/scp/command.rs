@@ -1,8 +1,8 @@
 //! Which program a command line asks for: scp on the server's side, or one of the hash commands. There is no other.
 //!
-//! Words are left to `words`, patterns to `glob`; what a program does, to `sink`, `source` and `hash`.
+//! Words are left to `shell_words`, patterns to `glob`; what a program does, to `sink`, `source` and `hash`.
 
-use super::words::{self, Word};
+use super::shell_words::{self, Word};
 use crate::path::VirtualPath;
 use crate::vfs::Hash;
 
@@ -112,7 +112,7 @@ const HASHES: [(&str, Hash); 4] = [
 
 /// Reads a command line.
 pub fn parse(command: &[u8]) -> Result<Program, Refused> {
-    let words = words::split(command).map_err(|unreadable| Refused {
+    let words = shell_words::split(command).map_err(|unreadable| Refused {
         status: USAGE,
         text: format!("{unreadable}; {OFFERED}"),
     })?;

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 
 use super::Context;
 use super::limits::{LOOKED_AT_MAX, MATCHES_BYTES_MAX, MATCHES_MAX};
-use super::words::Word;
+use super::shell_words::Word;
 use crate::path::VirtualPath;
 use crate::vfs::{FileType, VfsError};
 
@@ -339,10 +339,10 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::protocols::scp::words;
+    use crate::protocols::scp::shell_words;
 
     fn first(text: &str) -> Word {
-        words::split(text.as_bytes()).unwrap().remove(0)
+        shell_words::split(text.as_bytes()).unwrap().remove(0)
     }
 
     fn check(pattern: &str, name: &str, expected: bool) {

@@ -5,7 +5,7 @@
 use super::glob::{self, Allowance};
 use super::input::Input;
 use super::limits::INPUT_BYTES_MAX;
-use super::words::Word;
+use super::shell_words::Word;
 use super::{Channel, Context, Gone, status};
 use crate::path::VirtualPath;
 use crate::vfs::{Hash, Hashing, RunningHash, VfsError};

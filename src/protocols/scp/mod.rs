@@ -9,13 +9,13 @@ mod glob;
 mod hash;
 mod input;
 pub mod limits;
+pub mod shell_words;
 mod sink;
 mod source;
 pub mod state;
 pub mod status;
 mod winscp;
 pub mod wire;
-pub mod words;
 
 use std::future::Future;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::path::VirtualPath;
-use crate::protocols::failed;
+use crate::protocols::error_log;
 use crate::session::Session;
 use crate::vfs::{FileType, Vfs, VfsError};
 
@@ -70,7 +70,7 @@ pub struct Context {
 impl Context {
     /// Notes in the log what the peer is not told.
     fn note(&self, error: &VfsError) {
-        failed::note(error, &self.session);
+        error_log::note(error, &self.session);
     }
 
     /// Whether the path leads to a folder, as far as the account may look.

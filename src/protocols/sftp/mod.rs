@@ -5,11 +5,11 @@
 
 mod extensions;
 pub mod flow;
+mod in_flight;
 pub mod inbox;
 pub mod limits;
 mod listing;
 mod operations;
-mod running;
 pub mod state;
 pub mod status;
 pub mod wire;
@@ -24,11 +24,10 @@ use futures_util::FutureExt;
 use crate::clock::Clock;
 use crate::session::Session;
 use crate::vfs::Vfs;
-
 use flow::{Flow, Held};
+use in_flight::Running;
 use inbox::{Inbox, Next, Queued};
 use operations::{Context, Done, Open, Opens};
-use running::Running;
 use state::{Footprint, HandleId, Handles};
 use wire::{Extended, Named, Packet, Reply, Request, Status};
 

@@ -13,7 +13,7 @@ use super::wire::{self, Reply, Request, Status};
 use super::{extensions, listing, status};
 use crate::clock::Clock;
 use crate::path::VirtualPath;
-use crate::protocols::failed;
+use crate::protocols::error_log;
 use crate::session::Session;
 use crate::vfs::{OpenFile, OpenOptions, Space, Vfs, VfsError};
 
@@ -86,7 +86,7 @@ pub(super) async fn perform(
 
 /// The reply to a request that was refused.
 fn refusal(id: u32, error: &VfsError, context: &Context) -> Reply {
-    failed::note(error, &context.session);
+    error_log::note(error, &context.session);
     let (code, text) = status::of(error);
     wire::status(id, code, &text)
 }

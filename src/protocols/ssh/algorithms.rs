@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use russh::keys::Algorithm;
 use russh::{Preferred, cipher, compression, kex, mac};
 
-use crate::auth::algorithms::{List, chosen, signs_as};
+use crate::auth::ssh_algorithms::{List, chosen, signs_as};
 use crate::catalog::SshSettings;
 
 /// Always on: extension negotiation, and the strict key exchange that ends the Terrapin attack.

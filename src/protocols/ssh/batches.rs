@@ -1,6 +1,6 @@
 //! When it pays to let more come together: a fast upload costs less if a task is woken once for many packets.
 //!
-//! The reading itself, and the pause, are left to `line`.
+//! The reading itself, and the pause, are left to `socket`.
 
 use super::limits::{BATCH_BYTES, BATCH_TRIED_BYTES};
 

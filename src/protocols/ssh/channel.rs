@@ -1,6 +1,6 @@
 //! An open channel, and the task that serves it: SFTP or a program.
 //!
-//! Which channels there may be is left to `handler`; the words of SFTP, to `sftp`; how a program runs, to `program`.
+//! Which channels there may be is left to `handler`; the words of SFTP, to `sftp`; how a program runs, to `exec`.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -14,10 +14,10 @@ use tokio::time::Instant;
 
 use super::PROTOCOL;
 use super::backlog::Backlog;
-use super::intake::Intake;
-use super::outlet::{ChannelOutlet, Writer};
-use super::program::{self, ProgramChannel};
-use crate::protocols::node::ServiceContext;
+use super::channel_input::Intake;
+use super::channel_output::{ChannelOutlet, Writer};
+use super::exec::{self, ProgramChannel};
+use crate::protocols::context::ServiceContext;
 use crate::protocols::scp;
 use crate::protocols::sftp::flow::Flow;
 use crate::protocols::sftp::inbox::Inbox;
@@ -90,7 +90,7 @@ impl Subsystem {
             flow,
             is_last,
         };
-        let worker = tokio::spawn(program::run(program, scp::Context { vfs, session }, running));
+        let worker = tokio::spawn(exec::run(program, scp::Context { vfs, session }, running));
         Self::Program {
             intake,
             worker: Worker(worker),
@@ -126,7 +126,7 @@ impl Subsystem {
             });
             // Or what nobody takes would count as under way for as long as the connection lasts.
             left.close(None);
-            program::end_sftp(&handle, channel, ended).await;
+            exec::end_sftp(&handle, channel, ended).await;
         });
         Self::Sftp {
             inbox,

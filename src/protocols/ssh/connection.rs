@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use super::handler::{Connection, Order};
 use super::limits::{CUT_WAIT, DRAIN_QUIET, GOODBYE, ORDERS_MAX};
-use super::line::{Line, Socket};
+use super::socket::{Line, Socket};
 use super::{Ready, SshService};
 use crate::listener::{Accepted, is_strangers_header};
 use crate::protocols::sftp::flow::Flow;

@@ -1,8 +1,8 @@
 //! What russh asks of us on one connection: logins, channels, bytes. Runs inside russh's loop, so it never waits for
 //! a file or for the peer.
 //!
-//! When the connection ends is left to `connection`; what a login takes, to `proving`; what runs on a channel, to
-//! `channel`; what a channel sends, to `outlet`.
+//! When the connection ends is left to `connection`; what a login takes, to `auth`; what runs on a channel, to
+//! `channel`; what a channel sends, to `channel_output`.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,13 +17,13 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
+use super::auth_state::Login;
 use super::channel::{Open, Subsystem};
+use super::channel_output::{ChannelOutlet, Writer};
 use super::limits::{ANSWERS_MAX, CHANNELS_MAX, UPLOAD_PACKET_BYTES_MIN};
-use super::line::Line;
-use super::login::Login;
-use super::outlet::{ChannelOutlet, Writer};
-use super::refusals::Refusals;
-use super::{Ready, SshService, program, window_min};
+use super::rejected_channels::Refusals;
+use super::socket::Line;
+use super::{Ready, SshService, exec, window_min};
 use crate::listener::Accepted;
 use crate::protocols::scp::command::OFFERED;
 use crate::protocols::scp::{self, Refused};
@@ -114,7 +114,7 @@ impl Connection {
         self.channels.remove(&channel);
         self.ended += 1;
         russh.channel_success(channel)?;
-        russh.extended_data(channel, 1, program::refusal(refused))?;
+        russh.extended_data(channel, 1, exec::refusal(refused))?;
         russh.exit_status_request(channel, refused.status)?;
         russh.eof(channel)?;
         russh.close(channel)

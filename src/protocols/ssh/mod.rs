@@ -3,19 +3,19 @@
 //! Accepting connections is left to `listener`, proofs to `auth`, SFTP itself to `sftp`, programs to `scp`.
 
 pub mod algorithms;
+mod auth;
+mod auth_state;
 mod backlog;
 mod batches;
 mod channel;
+mod channel_input;
+mod channel_output;
 mod connection;
+mod exec;
 mod handler;
-mod intake;
 mod limits;
-mod line;
-mod login;
-mod outlet;
-mod program;
-mod proving;
-mod refusals;
+mod rejected_channels;
+mod socket;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,8 +27,8 @@ use russh::{Limits, MethodKind, MethodSet, SshId};
 
 use super::ServiceContext;
 use super::sftp::flow::{NodeFlow, WINDOW_FULL};
-use crate::auth::algorithms::may_show;
-use crate::auth::{self, HostIdentity, Missing};
+use crate::auth::ssh_algorithms::may_show;
+use crate::auth::{HostIdentity, Missing};
 use crate::catalog::{Object, Service};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
@@ -99,7 +99,7 @@ impl Ready {
         let unfit = if names.is_empty() {
             Some("the service has no host key".to_owned())
         } else {
-            let checked = auth::algorithms::check(&settings.spec.ssh, &names).err();
+            let checked = crate::auth::ssh_algorithms::check(&settings.spec.ssh, &names).err();
             checked.map(|unfit| format!("the service's `ssh.{}` {}", unfit.field, unfit.reason))
         };
         Self {

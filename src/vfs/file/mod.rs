@@ -1,9 +1,9 @@
 //! An open file: reading and writing. Everything runs on the storage's pool but a read from the page cache and a
 //! write to a file system that is nothing but memory.
 //!
-//! Opening is left to `open`, how the use ends to `end`, how an upload is published to `staged`.
+//! Opening is left to `open`, how the use ends to `close`, how an upload is published to `staged`.
 
-mod end;
+mod close;
 
 use std::io::IoSliceMut;
 use std::ops::Range;
@@ -14,14 +14,14 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::{Mutex, MutexGuard};
 use rustix::io::{Errno, ReadWriteFlags};
 
-use super::change::{rights_for, set_in_place};
+use super::handle_authz::CachedPermission;
+use super::handle_limits::OpenSlot;
 use super::limits::{READ_BYTES_MAX, READ_INLINE_BYTES_MAX, ROOM_CHECK_BYTES, WRITE_BYTES_MAX};
 use super::local::{FaultPoint, FsKind, check_reserve, is_storage_failure, map_errno, state_of};
+use super::path_ops::{rights_for, set_in_place};
 use super::resolve::{MountedPath, OpContext, too_large};
-use super::right::CachedPermission;
-use super::slots::OpenSlot;
 use super::staged::{Stage, Staged};
-use super::writes::Writes;
+use super::write_queue::Writes;
 use super::{AttributeChange, Attributes, Chunk, VfsError};
 use crate::catalog::{Durability, Operation};
 use crate::path::VirtualPath;
@@ -303,8 +303,8 @@ impl OpenFileInner {
 
     fn write_all(&self, offset: u64, chunk: &[u8]) -> Result<(), VfsError> {
         self.asker.inner.faults.check(FaultPoint::Write)?;
-        #[cfg(feature = "planted")]
-        if crate::planted::is(crate::planted::Bug::LoseTheEnd) && offset >= 256 * 1024 {
+        #[cfg(feature = "injected-bugs")]
+        if crate::injected_bugs::is(crate::injected_bugs::Bug::LoseTheEnd) && offset >= 256 * 1024 {
             return Ok(());
         }
         let mut done = 0;

@@ -10,7 +10,8 @@ use rustix::fs::{AtFlags, OFlags};
 
 use super::partial::{names_in, open_again, whole_bytes};
 use super::{
-    RESERVED_ATTRIBUTE, Root, STAGING, StagedName, Target, aside, copy, map_errno, record, rename_in, state_at,
+    RESERVED_ATTRIBUTE, Root, STAGING, StagedName, Target, map_errno, rename_in, resume_record, safe_unlink, state_at,
+    takeover,
 };
 use crate::catalog::{Object, Storage};
 use crate::vfs::limits::{CLEAN_MAX, CLEAN_WAIT};
@@ -92,7 +93,7 @@ pub(in crate::vfs) fn at_start(inner: &Inner, storage: &Object<Storage>) -> Resu
         let earlier = |name: &StagedName| name.random >> 32 != u64::from(inner.life);
         let own = names_in(folder, |name| name.node == inner.node && !name.kept && earlier(name))?;
         // Before reservations are freed, which may be among them.
-        for name in aside::put_all_back(inner, &root, folder, own) {
+        for name in safe_unlink::put_all_back(inner, &root, folder, own) {
             if inner.held.by_file(&storage.name, &name).is_some() {
                 continue;
             }
@@ -111,7 +112,7 @@ pub(in crate::vfs) fn at_start(inner: &Inner, storage: &Object<Storage>) -> Resu
                 cleaned.removed += u64::from(remove(folder, &name));
             }
         }
-        cleaned.removed += copy::clean(folder)?;
+        cleaned.removed += takeover::clean(folder)?;
         Ok(())
     })?;
     Ok(cleaned)
@@ -129,7 +130,7 @@ pub(in crate::vfs) fn departed(
     let age = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
     let root = Root::open(&storage.spec.root)?;
     for_each_account(&root, |folder| {
-        let (expired, promised) = record::expire(folder, &storage.name, inner.clock.now())?;
+        let (expired, promised) = resume_record::expire(folder, &storage.name, inner.clock.now())?;
         cleaned.removed += expired;
         let theirs = |name: &StagedName| !members.contains(&name.node) && name.node != inner.node;
         let ours = |name: &StagedName| name.node == inner.node && name.kept;
@@ -140,7 +141,7 @@ pub(in crate::vfs) fn departed(
         };
         let mut old = names_in(folder, by_age)?;
         old.retain(is_old);
-        for name in aside::put_all_back(inner, &root, folder, old) {
+        for name in safe_unlink::put_all_back(inner, &root, folder, old) {
             free_reserved(inner, &root, folder, &name);
             cleaned.removed += u64::from(remove(folder, &name));
         }
@@ -199,6 +200,6 @@ fn free_reserved(inner: &Inner, root: &Root, folder: &OwnedFd, name: &StagedName
     let mut number = || u64::from_str_radix(std::str::from_utf8(parts.next()?).ok()?, 16).ok();
     if let (Some(device), Some(inode)) = (number(), number()) {
         let reserved = (parts.next().unwrap_or_default(), (device, inode));
-        aside::release(inner, root, reserved, folder, &file);
+        safe_unlink::release(inner, root, reserved, folder, &file);
     }
 }

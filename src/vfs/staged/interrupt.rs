@@ -13,8 +13,8 @@ impl Staged {
     /// The session lets go of it unfinished: it is kept for resume, cut to what is whole, or removed. Once it has
     /// the name of a kept one nothing here touches it again, and its bytes are on the storage: anyone may go on in it.
     pub(in crate::vfs) fn interrupt(&self, asker: &OpContext, keep: bool) {
-        #[cfg(feature = "planted")]
-        if crate::planted::is(crate::planted::Bug::ForgetStaged) {
+        #[cfg(feature = "injected-bugs")]
+        if crate::injected_bugs::is(crate::injected_bugs::Bug::ForgetStaged) {
             return;
         }
         let mut state = self.write();

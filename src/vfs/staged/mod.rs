@@ -1,21 +1,21 @@
 //! Staged uploads: written in the hidden folder, published at their end, kept or removed when interrupted.
 //!
-//! The states of one upload and its steps. Which uploads a session holds is left to `held`; finding, taking over and
-//! cleaning those of others to `partial` and `clean`; folders that are filled before anybody sees them to `unseen`; opening
+//! The states of one upload and its steps. Which uploads a session holds is left to `registry`; finding, taking over and
+//! cleaning those of others to `partial` and `clean`; folders that are filled before anybody sees them to `staged_dir`; opening
 //! and writing files to `open` and `file`.
 
-pub(super) mod aside;
 pub(super) mod clean;
-pub(super) mod copy;
-pub(super) mod follow;
-pub(super) mod held;
 mod interrupt;
 mod name;
+pub(super) mod parent_rename;
 pub(super) mod partial;
 mod publish;
-pub(super) mod record;
-pub(super) mod turn;
-pub(super) mod unseen;
+pub(super) mod registry;
+pub(super) mod replace_lock;
+pub(super) mod resume_record;
+pub(super) mod safe_unlink;
+pub(super) mod staged_dir;
+pub(super) mod takeover;
 
 use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -25,12 +25,12 @@ use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use rustix::fs::{AtFlags, Mode, OFlags};
 use rustix::io::Errno;
 
-use self::held::Holder;
 use self::name::hash;
+use self::registry::Holder;
 use super::limits::ATTEMPTS_MAX;
 use super::local::{self, MODE_MASK, Root, STAGING, map_errno, split, state_at, state_of};
-use super::pieces::Pieces;
 use super::resolve::{MountedPath, OpContext, ResolvedPath};
+use super::written_ranges::Pieces;
 use super::{AttributeChange, Attributes, Condition, Inner, VfsError};
 use crate::ids::Name;
 use crate::path::VirtualPath;
@@ -252,15 +252,15 @@ impl Staged {
             failed: Mutex::default(),
         });
         asker.inner.held.insert(&staged, &staged.read());
-        #[cfg(feature = "planted")]
-        if crate::planted::is(crate::planted::Bug::PublishEarly) {
+        #[cfg(feature = "injected-bugs")]
+        if crate::injected_bugs::is(crate::injected_bugs::Bug::PublishEarly) {
             staged.publish_early();
         }
         staged
     }
 
     /// Puts the upload under its name, whatever it holds.
-    #[cfg(feature = "planted")]
+    #[cfg(feature = "injected-bugs")]
     fn publish_early(&self) {
         let state = self.read();
         let (parent, name) = split(&state.rel);
@@ -426,7 +426,7 @@ impl Staged {
         let Ok(root) = Root::open(&state.place.storage.spec.root) else {
             return;
         };
-        aside::release(inner, &root, (&state.rel, identity), &self.folder, &self.file);
+        safe_unlink::release(inner, &root, (&state.rel, identity), &self.folder, &self.file);
     }
 }
 

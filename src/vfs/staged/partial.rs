@@ -9,15 +9,15 @@ use rustix::fs::{AtFlags, Mode, OFlags, SeekFrom};
 use rustix::io::Errno;
 
 use super::{
-    Folder, Stage, Staged, StagedName, Steps, Target, copy, hash, map_errno, random, rename_in, staging_folder,
-    state_at, state_of, target_of,
+    Folder, Stage, Staged, StagedName, Steps, Target, hash, map_errno, random, rename_in, staging_folder, state_at,
+    state_of, takeover, target_of,
 };
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 use crate::vfs::limits::{ATTEMPTS_MAX, QUIET_MILLIS, STAGED_MAX};
 use crate::vfs::local::{self, FileState, state_now};
-use crate::vfs::pieces::Pieces;
 use crate::vfs::resolve::{MountedPath, OpContext, ResolvedPath};
+use crate::vfs::written_ranges::Pieces;
 use crate::vfs::{AttributeChange, VfsError};
 
 /// A staged file that was looked at.
@@ -297,7 +297,7 @@ fn take(
             rename_in(folder, &found.name, taken)?;
             None
         }
-        None => return copy::take_copy(asker, &spot.place, folder, (&found.name, taken)),
+        None => return takeover::take_copy(asker, &spot.place, folder, (&found.name, taken)),
     };
     let file = match open_again(folder, taken) {
         Ok(file) => file,

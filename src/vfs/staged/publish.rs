@@ -9,13 +9,13 @@ use rustix::fs::{Gid, Mode, Uid};
 use rustix::io::Errno;
 
 use super::{
-    Folder, MODE_MASK, Root, Stage, Staged, State, Target, map_errno, partial, split, state_at, state_of, turn,
+    Folder, MODE_MASK, Root, Stage, Staged, State, Target, map_errno, partial, replace_lock, split, state_at, state_of,
 };
 use crate::catalog::{Durability, Operation};
 use crate::session::CloseReason;
 use crate::vfs::local::{FaultPoint, FileState, is_storage_failure, rename_no_replace, state_now};
 use crate::vfs::resolve::OpContext;
-use crate::vfs::{Attributes, FileType, VfsError, notes};
+use crate::vfs::{Attributes, FileType, VfsError, xattrs};
 
 impl Staged {
     /// Publishes the upload and gives back the attributes of the very file that it published. A failure leaves it
@@ -63,7 +63,7 @@ impl Staged {
                 return Err(VfsError::IsFolder);
             }
             self.take_over_looks(state, &replaced);
-            notes::take_over(&self.file, &folder, name);
+            xattrs::take_over(&self.file, &folder, name);
             // After both: an fsync of the client that ran meanwhile has not seen them.
             self.changed();
         }
@@ -71,7 +71,13 @@ impl Staged {
         let storage = &state.place.storage.spec;
         let pool = asker.inner.pool(&state.place.storage);
         let turn = match self.condition.get() {
-            Some(_) => Some(turn::take(&pool, &root, storage, &state.rel, &asker.inner.faults)?),
+            Some(_) => Some(replace_lock::take(
+                &pool,
+                &root,
+                storage,
+                &state.rel,
+                &asker.inner.faults,
+            )?),
             None => None,
         };
         // The sync and the turns of others may have taken long: what was allowed before may be no longer, and what lay
@@ -81,8 +87,8 @@ impl Staged {
         let only_new = self.steps().is_some_and(|steps| steps.only_new);
         let replaces = own_reservation || !only_new && may_replace(asker, state);
         asker.inner.faults.check(FaultPoint::Rename)?;
-        #[cfg(feature = "planted")]
-        if crate::planted::is(crate::planted::Bug::SkipRename) {
+        #[cfg(feature = "injected-bugs")]
+        if crate::injected_bugs::is(crate::injected_bugs::Bug::SkipRename) {
             return self.attributes();
         }
         self.check_condition(state, &folder, name)?;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use rustix::io::Errno;
 
-use super::house::{House, User, grant, path, resuming, writing};
+use super::fixture::{House, User, grant, path, resuming, writing};
 use crate::catalog::Operation::{Append, List, Overwrite, SetAttributes, Write};
 use crate::clock::UnixMillis;
 use crate::vfs::local::FaultPoint;

@@ -1,7 +1,7 @@
 //! Storages whose file system ignores case. The folders here do not: both spellings are there, so that a refusal is the
 //! decision's and not the disk's.
 
-use super::house::{House, User, account, grant, mount, name, path, writing};
+use super::fixture::{House, User, account, grant, mount, name, path, writing};
 use crate::catalog::{Grant, Operation, Operations};
 use crate::vfs::VfsError;
 use crate::vfs::case::{have_second_spellings, may_be_anothers};

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use rustix::io::Errno;
 
-use super::house::{House, User, grant};
+use super::fixture::{House, User, grant};
 use super::takeover::{node_that_stops, wait_for};
 use crate::catalog::Operation;
 use crate::vfs::limits::TURN_ATTEMPTS_MAX;

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 use rustix::io::Errno;
 
-use super::house::{House, User, name, path, reading, resuming, writing};
+use super::fixture::{House, User, name, path, reading, resuming, writing};
 use crate::catalog::{Durability, ViewSource};
 use crate::clock::Clock;
 use crate::events::Journal;
@@ -416,7 +416,7 @@ async fn on_a_strict_storage_a_name_is_made_moved_or_removed_only_once_its_folde
 #[tokio::test]
 async fn a_home_made_on_first_use_and_all_that_leads_to_it_is_synced_before_anything_in_it_is_answered() {
     let house = House::new();
-    house.account("carol", super::house::account("/homes/of/carol"));
+    house.account("carol", super::fixture::account("/homes/of/carol"));
     let syncs = Arc::new(AtomicUsize::new(0));
     let counted = syncs.clone();
     let faults = Faults::planned(move |at| {

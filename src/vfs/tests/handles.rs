@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::house::{House, User, resuming};
+use super::fixture::{House, User, resuming};
 use super::takeover::{node_that_stops, wait_for};
 use crate::vfs::local::FaultPoint;
 use crate::vfs::{OpenFile, OpenOptions};

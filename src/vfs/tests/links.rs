@@ -2,7 +2,7 @@
 
 use std::os::unix::fs::symlink;
 
-use super::house::{House, User, account, grant, mount, path, writing};
+use super::fixture::{House, User, account, grant, mount, path, writing};
 use crate::catalog::Operation::{self, Append, Delete, Links, List, Overwrite, Read, SetAttributes, Write};
 use crate::events::Journal;
 use crate::vfs::{FileType, VfsError};
@@ -58,7 +58,7 @@ async fn a_link_that_leaves_the_mount_is_not_followed_in_any_operation() {
             let followed = alice.vfs.attributes(&alice.session, &path(&at), true).await;
             assert_eq!(followed.err(), Some(VfsError::OutOfMount), "{at}");
             assert_eq!(
-                alice.open(&at, &super::house::reading()).await.err(),
+                alice.open(&at, &super::fixture::reading()).await.err(),
                 Some(VfsError::OutOfMount),
                 "{at}"
             );

@@ -1,6 +1,6 @@
 //! Listings: batches, mounts, names as bytes.
 
-use super::house::{House, User, account, grant, mount};
+use super::fixture::{House, User, account, grant, mount};
 use crate::catalog::Operation::{List, Read};
 use crate::vfs::{FileType, VfsError};
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::house::{House, User, account, resuming};
+use super::fixture::{House, User, account, resuming};
 use crate::clock::{Clock, UnixMillis};
 use crate::vfs::{OpenOptions, VfsError};
 

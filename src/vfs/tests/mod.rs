@@ -3,24 +3,24 @@
 //! Each row of the design's upload table has a test here that says it in its name.
 
 mod attributes;
+mod audit;
 mod case;
 mod conditions;
-mod contents;
 mod disk;
+mod fixture;
 mod handles;
-mod house;
+mod hash_copy;
 mod links;
 mod listing;
 mod mixed;
 mod moved;
 mod names;
+mod permissions;
 mod reads;
 mod renamed;
 mod restricted;
+mod resumable;
 mod resume;
-mod rights;
-mod steps;
+mod staged_dir;
 mod takeover;
-mod telling;
-mod unseen;
 mod uploads;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tempfile::TempDir;
 
-use super::house::{House, User, path, reading, resuming};
+use super::fixture::{House, User, path, reading, resuming};
 use crate::vfs::VfsError;
 
 /// Gives the storage an empty folder as its root.

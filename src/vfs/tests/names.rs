@@ -1,6 +1,6 @@
 //! Folders, removing and renaming.
 
-use super::house::{House, User, account, grant, mount, path};
+use super::fixture::{House, User, account, grant, mount, path};
 use crate::catalog::Operation::{self, List, Overwrite, Read, Rename, Write};
 use crate::catalog::{Grant, GrantScope, Operations};
 use crate::events::Journal;
@@ -165,13 +165,13 @@ async fn a_rename_over_two_storages_is_refused() {
     let second = tempfile::tempdir().unwrap();
     house.change(|view| {
         let mut object = (**view.storages.get("disk").unwrap()).clone();
-        object.name = super::house::name("second");
+        object.name = super::fixture::name("second");
         object.spec.root = second.path().display().to_string();
         view.storages.insert(object.name.clone(), std::sync::Arc::new(object));
     });
     let mut spec = account("/alice");
     let mut other = mount("/other", "/", Some(vec![grant("/other", &Operation::ALL)]));
-    other.storage = super::house::name("second").into();
+    other.storage = super::fixture::name("second").into();
     spec.mounts = vec![other];
     house.account("alice", spec);
     house.put("a", b"a");

@@ -5,14 +5,14 @@ use std::time::Instant;
 
 use bytes::Bytes;
 
-use super::house::{House, User, account, grant, reading, writing};
+use super::fixture::{House, User, account, grant, reading, writing};
 use crate::catalog::Operation::{self, List, Read};
 use crate::catalog::{Account, Durability, Restrictions};
 use crate::events::{Event, Journal};
 use crate::session::CloseReason;
 use crate::units::ByteSize;
 use crate::vfs::limits::{AS_FOUND_MAX, READ_BYTES_MAX};
-use crate::vfs::{AttributeChange, OpenOptions, VfsError, cached};
+use crate::vfs::{AttributeChange, OpenOptions, VfsError, fast_path};
 
 #[tokio::test]
 async fn a_read_gives_fewer_bytes_only_at_the_end() {
@@ -239,7 +239,7 @@ async fn a_small_upload_to_memory_ends_at_once_whatever_its_storage_promises() {
         house.storage(|storage| storage.durability = durability);
         let ends_at_once = async || {
             let upload = alice.begin(&format!("/{name}"), b"small").await;
-            let at_once = cached::ends_at_once(upload.core().unwrap());
+            let at_once = fast_path::ends_at_once(upload.core().unwrap());
             upload.commit().await.unwrap();
             assert_eq!(house.get(name).unwrap(), b"small");
             at_once
@@ -258,12 +258,12 @@ async fn what_may_have_grown_since_it_was_opened_is_not_given_back_on_the_caller
     let upload = alice.begin("/b", b"small").await;
     tokio::time::sleep(AS_FOUND_MAX).await;
     assert!(
-        !cached::ends_at_once(upload.core().unwrap()),
+        !fast_path::ends_at_once(upload.core().unwrap()),
         "it may replace a large one"
     );
-    assert!(cached::drops_at_once(read.core().unwrap()), "it has its name");
+    assert!(fast_path::drops_at_once(read.core().unwrap()), "it has its name");
     std::fs::remove_file(house.on_disk("a")).unwrap();
-    assert!(!cached::drops_at_once(read.core().unwrap()), "it may be large");
+    assert!(!fast_path::drops_at_once(read.core().unwrap()), "it may be large");
     upload.commit().await.unwrap();
     assert_eq!(house.get("b").unwrap(), b"small");
 }

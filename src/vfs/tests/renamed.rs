@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::house::{House, User, account, mount, name, resuming};
+use super::fixture::{House, User, account, mount, name, resuming};
 use super::takeover::{node_that_stops, wait_for};
 use crate::catalog::Durability;
 use crate::session::CloseReason;

@@ -6,12 +6,11 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use parking_lot::Mutex;
 
-use super::house::{House, User, account, grant, mount, name, path, reading, resuming, writing};
+use super::fixture::{House, User, account, grant, mount, name, path, reading, resuming, writing};
 use crate::catalog::pattern::{Scope, Syntax};
 use crate::catalog::testing::object;
 use crate::catalog::{Grant, GrantScope, Group, Operation, Operations, Pattern, Restrictions, Service, Settings};
-use crate::units::ByteSize;
-use crate::units::TimeSpan;
+use crate::units::{ByteSize, TimeSpan};
 use crate::vfs::{AttributeChange, OpenFile, OpenOptions, VfsError};
 
 fn limited(house: &House, restrictions: Restrictions) {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 
-use super::house::{House, User, reading, resuming, writing};
+use super::fixture::{House, User, reading, resuming, writing};
 use crate::clock::{Clock, UnixMillis};
 use crate::vfs::local::{FaultPoint, Faults};
 use crate::vfs::{Cleaned, OpenOptions, VfsError};
@@ -13,7 +13,7 @@ use crate::vfs::{Cleaned, OpenOptions, VfsError};
 #[tokio::test]
 async fn an_interrupted_upload_is_kept_and_shown_with_its_size_only_to_its_account() {
     let house = House::new();
-    let mut shared = super::house::account("/alice");
+    let mut shared = super::fixture::account("/alice");
     shared.enabled = true;
     house.account("eve", shared);
     let alice = User::alice(&house);
@@ -256,7 +256,7 @@ async fn staged_names_hold_the_node_and_randomness_and_cannot_be_named_by_client
             .all(|name| name.to_str().unwrap().contains("-0000000000000001-"))
     );
     assert_ne!(names[0], names[1]);
-    house.account("root", super::house::account("/"));
+    house.account("root", super::fixture::account("/"));
     let root = User::new(&house, &alice.vfs, "root");
     assert!(root.names("/").await.iter().all(|(name, _)| name != ".argosy-staging"));
     for at in [

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rustix::io::Errno;
 
-use super::house::{House, User, path, resuming, writing};
+use super::fixture::{House, User, path, resuming, writing};
 use crate::clock::{Clock, UnixMillis};
 use crate::session::CloseReason;
 use crate::vfs::limits::{COPY_AT_ONCE_BYTES_MAX, COPY_STEP_BYTES, POOL_THREADS_MAX, QUIET_MILLIS};

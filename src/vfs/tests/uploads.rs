@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::house::{House, User, grant, reading, resuming, writing};
+use super::fixture::{House, User, grant, reading, resuming, writing};
 use crate::catalog::Operation::{self, List, Read, Write};
 use crate::session::CloseReason;
 use crate::vfs::{AttributeChange, OpenOptions, VfsError};
@@ -76,7 +76,7 @@ async fn the_session_that_holds_a_staged_upload_sees_it_by_its_name() {
     };
     alice
         .vfs
-        .set_attributes(&alice.session, &super::house::path("/up"), &change)
+        .set_attributes(&alice.session, &super::fixture::path("/up"), &change)
         .await
         .unwrap();
     let second = alice
@@ -313,7 +313,7 @@ async fn a_revoked_upload_is_never_published() {
             VfsError::Revoked(CloseReason::Administrator)
         },
         |house, _| {
-            let mut spec = super::house::account("/alice");
+            let mut spec = super::fixture::account("/alice");
             spec.enabled = false;
             house.account("alice", spec);
             VfsError::Revoked(CloseReason::Revoked("the account is disabled".into()))
@@ -323,7 +323,7 @@ async fn a_revoked_upload_is_never_published() {
             VfsError::Denied(Operation::Write)
         },
         |house, _| {
-            house.account("alice", super::house::account("/elsewhere"));
+            house.account("alice", super::fixture::account("/elsewhere"));
             VfsError::Revoked(CloseReason::Revoked(
                 "the folder of this file was moved or taken away".into(),
             ))
@@ -349,7 +349,7 @@ async fn an_upload_that_lacks_a_refused_write_is_not_published_though_the_right_
     house.grants(vec![grant("/", &[List, Read])]);
     let refused = Err(VfsError::Denied(Operation::Overwrite));
     assert_eq!(file.write_at(3, Bytes::from_static(b"two")).await, refused);
-    house.account("alice", super::house::account("/alice"));
+    house.account("alice", super::fixture::account("/alice"));
     assert_eq!(file.write_at(6, Bytes::from_static(b"three")).await, refused);
     assert_eq!(file.commit().await, refused);
     assert_eq!(house.get("a").unwrap(), b"old");
@@ -369,7 +369,7 @@ async fn an_upload_that_lacks_a_write_of_one_handle_is_published_by_none() {
     house.grants(vec![grant("/", &[List, Read])]);
     let refused = Err(VfsError::Denied(Write));
     assert_eq!(second.unwrap().write_at(6, Bytes::from_static(b"3")).await, refused);
-    house.account("alice", super::house::account("/alice"));
+    house.account("alice", super::fixture::account("/alice"));
     assert_eq!(first.commit().await, refused);
     assert_eq!(house.get("a"), None);
 }
@@ -435,7 +435,7 @@ async fn an_upload_goes_on_while_the_view_changes_elsewhere() {
     let house = House::new();
     let alice = User::alice(&house);
     let file = alice.begin("/a", b"one").await;
-    house.account("carol", super::house::account("/carol"));
+    house.account("carol", super::fixture::account("/carol"));
     file.write_at(3, Bytes::from_static(b"two")).await.unwrap();
     file.commit().await.unwrap();
     assert_eq!(house.get("a").unwrap(), b"onetwo");

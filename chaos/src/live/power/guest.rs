@@ -6,10 +6,10 @@
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
-use crate::live::net::run;
-
 use argosy_cluster::harness_error;
 use argosy_cluster::sim::HarnessError;
+
+use crate::live::faults::net::run;
 
 const SCRIPT: &str = include_str!("guest.sh");
 const MODULES: [&str; 5] = ["virtio_pci", "virtio_blk", "virtio_net", "virtio-rng", "ext4"];

@@ -12,15 +12,14 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use argosy_cluster::harness_error;
-use argosy_cluster::sim::Dice;
-use argosy_cluster::sim::HarnessError;
+use argosy_cluster::sim::{Dice, HarnessError};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::disk::{Disk, Loss, Lost};
 use super::guest::Image;
 use super::limits::{DISK_BYTES, DISK_OPENED_MAX, MEMORY_MIB};
 use super::nbd;
-use crate::live::net::{apart, run};
+use crate::live::faults::net::{apart, run};
 
 /// What a machine does with a disk on which no node lives.
 #[derive(Debug, Clone)]

@@ -5,20 +5,20 @@
 //!
 //! * `disk`, `nbd`: the disk, and how QEMU reaches it.
 //! * `guest`, `machine`: what is started, and how.
-//! * `bench`, `partner`: the cluster on the machines, and who uploads.
-//! * `run`, `look`: load and cuts, and what is judged after each.
+//! * `cluster`, `workload`: the cluster on the machines, and who uploads.
+//! * `run`, `verify`: load and cuts, and what is judged after each.
 //! * `report`: for a person to read.
 
-mod bench;
+mod cluster;
 mod disk;
 mod guest;
 mod limits;
-mod look;
 mod machine;
 mod nbd;
-mod partner;
 mod report;
 mod run;
+mod verify;
+mod workload;
 
 pub use disk::{Loss, Lost};
 pub use run::{Asked, Cut, Planted, Verdict, run};

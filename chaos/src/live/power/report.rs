@@ -1,11 +1,11 @@
 //! The report of a seed's power cuts that a person can read: one HTML file without scripts.
 
-use super::run::{Asked, Verdict};
-use crate::html;
-use crate::story::{Story, told};
-
 use argosy_cluster::harness_error;
 use argosy_cluster::sim::HarnessError;
+
+use super::run::{Asked, Verdict};
+use crate::html;
+use crate::timeline::{Story, told};
 
 /// Writes `report.html` into the run's folder.
 ///

@@ -4,18 +4,17 @@ use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use argosy_cluster::sim::Dice;
-use argosy_cluster::sim::HarnessError;
+use argosy_cluster::sim::{Dice, HarnessError};
 
-use super::bench::Bench;
+use super::cluster::Bench;
 use super::disk::{Loss, Lost};
 use super::limits::{LOAD_MS_MIN, LOAD_MS_SPREAD, STARTING_MS_SPREAD, STRIKE_MAX};
-use super::look::{self, Looked};
 use super::machine::{Machine, Make};
-use super::{partner, report};
+use super::verify::{self, Looked};
+use super::{report, workload};
 use crate::Word;
 use crate::invariants::{Broken, Judged};
-use crate::live::load::Desk;
+use crate::live::workload::load::Desk;
 use crate::oracle::Operation;
 
 /// Administrators in load, for each machine.
@@ -234,7 +233,7 @@ fn load_until_cut(asked: &Asked, bench: &mut Bench, desk: &Desk, round: usize, d
                 scope.spawn(move || desk.administer(process, asked.seed));
             }
             for process in first..first + PARTNERS {
-                scope.spawn(move || partner::upload(files, desk, process, asked.seed));
+                scope.spawn(move || workload::upload(files, desk, process, asked.seed));
             }
         }
         std::thread::sleep(lasts);
@@ -291,7 +290,7 @@ fn start_again(
         }
     }
     (cut.ready, cut.back) = (begun.elapsed(), desk.begun.elapsed());
-    let looked = look::after_cut(bench, desk, &mut after.looked, after.last);
+    let looked = verify::after_cut(bench, desk, &mut after.looked, after.last);
     Ok(looked.unwrap_or_else(|error| not_back(error.to_string())))
 }
 

@@ -3,7 +3,7 @@
 use futures_util::future::join_all;
 
 use super::*;
-use crate::node::route::Search;
+use crate::node::find_leader::Search;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_go_on_when_the_leader_is_killed_and_it_catches_up() {

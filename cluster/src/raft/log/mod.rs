@@ -23,8 +23,8 @@ use raft_log::codeq::{Decode, Encode};
 use raft_log::{RaftLog, Types};
 
 use super::convert;
+use super::disk_reserve::DiskReserve;
 use super::fatal::Fatal;
-use super::room::DiskReserve;
 use super::types::{LogEntry, LogId, RaftVote, TypeConfig};
 use crate::envelope::{Blob, LogIdV1, VoteV1};
 use crate::limits::{

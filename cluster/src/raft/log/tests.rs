@@ -12,8 +12,8 @@ use openraft_rt_tokio::TokioRuntime;
 
 use super::DiskLog;
 use crate::envelope::Blob;
-use crate::raft::machine::{Machine, Recovered};
 use crate::raft::memory_log::MemoryLog;
+use crate::raft::state::machine::{Machine, Recovered};
 use crate::raft::types::{LeaderId, LogEntry, LogId, RaftVote, TypeConfig};
 use crate::raft::{DiskReserve, Fatal, on_disk};
 use crate::sim::{Disk, Ledger, MemoryStore};

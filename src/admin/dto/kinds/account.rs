@@ -4,12 +4,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::admin::border::{self, fingerprint};
+use crate::admin::crypto::{self, fingerprint};
 use crate::admin::dto::credentials::{Password, Plaintext, TokenHash, Update};
 use crate::admin::dto::{Export, Extension, Request};
 use crate::admin::problem::Problem;
-use crate::auth::algorithms::DSA;
-use crate::auth::{parse_users_key, rules};
+use crate::auth::ssh_algorithms::DSA;
+use crate::auth::{parse_users_key, password_policy};
 use crate::catalog::limits::{FORMER_PASSWORDS_MAX, KEYS_MAX, TEXT_BYTES_MAX, TOKENS_MAX};
 use crate::catalog::{Account, AccountToken, AuthorizedKey, PasswordState, TokenRights, TokenScope};
 use crate::clock::UnixMillis;
@@ -194,20 +194,20 @@ impl Extension for Account {
 /// request can be repeated; this function then returns true.
 fn is_current_password(password: &str, current: Option<&Account>, request: &Request<'_>) -> Result<bool, Problem> {
     let policy = request.context.view.settings().passwords;
-    let complaints = rules::complaints(&policy, password, request.key.name.as_str());
+    let complaints = password_policy::complaints(&policy, password, request.key.name.as_str());
     if !complaints.is_empty() {
         return Err(request.invalid("password", complaints.join("; it ")));
     }
     let Some(current) = current.filter(|_| policy.history_count > 0) else {
         return Ok(false);
     };
-    for hash in rules::earlier(&policy, current) {
+    for hash in password_policy::earlier(&policy, current) {
         request.context.count_expensive()?;
-        if rules::is_hashed_as(password, hash) {
+        if password_policy::is_hashed_as(password, hash) {
             let is_current = Some(hash) == current.password.as_ref();
             return is_current
                 .then_some(true)
-                .ok_or_else(|| request.invalid("password", rules::used_before(&policy)));
+                .ok_or_else(|| request.invalid("password", password_policy::used_before(&policy)));
         }
     }
     Ok(false)
@@ -216,7 +216,7 @@ fn is_current_password(password: &str, current: Option<&Account>, request: &Requ
 fn import_history(history: PasswordHistory, state: &mut PasswordState, request: &Request<'_>) -> Result<(), Problem> {
     request.require_owner("password_state", "the hashes of former passwords")?;
     let parse = |(index, hash): (usize, &String)| {
-        border::password_hash(hash).map_err(|error| request.invalid(&format!("password_state.former[{index}]"), error))
+        crypto::password_hash(hash).map_err(|error| request.invalid(&format!("password_state.former[{index}]"), error))
     };
     state.former = history.former.iter().enumerate().map(parse).collect::<Result<_, _>>()?;
     state.changed_at = history.changed_at;

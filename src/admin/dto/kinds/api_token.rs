@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::admin::border::{new_token, sha256};
+use crate::admin::crypto::{new_token, sha256};
 use crate::admin::dto::credentials::{TokenHash, internal};
 use crate::admin::dto::{Export, Extension, NoFields, Request};
 use crate::admin::problem::Problem;

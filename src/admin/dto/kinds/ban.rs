@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use crate::admin::dto::{CustomFilter, Export, Extension, NoFields, Request};
 use crate::admin::problem::Problem;
-use crate::admin::select::Takes;
+use crate::admin::request::list_query::Takes;
 use crate::catalog::{Ban, BanTarget};
 
 impl Extension for Ban {

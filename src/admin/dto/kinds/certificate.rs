@@ -22,7 +22,7 @@ use crate::admin::certificates::{self, Pair, chain, pem, pkcs12};
 use crate::admin::dto::credentials::{Plaintext, internal};
 use crate::admin::dto::{CustomFilter, Export, Extension, Request};
 use crate::admin::problem::Problem;
-use crate::admin::select::Takes;
+use crate::admin::request::list_query::Takes;
 use crate::catalog::{Certificate, CertificateKey, Issued, Requested};
 use crate::clock::UnixMillis;
 use crate::x509::{self, KeyKind};

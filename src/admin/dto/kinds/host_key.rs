@@ -5,11 +5,10 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::admin::border::{self, HostKeyAlgorithm, fingerprint};
+use crate::admin::crypto::{self, HostKeyAlgorithm, fingerprint};
 use crate::admin::dto::credentials::{Plaintext, Update, internal};
 use crate::admin::dto::{Export, Extension, Request};
 use crate::admin::problem::Problem;
-use crate::auth;
 use crate::catalog::HostKey;
 
 #[derive(Default, Deserialize, JsonSchema)]
@@ -52,8 +51,8 @@ impl Extension for HostKey {
         } else {
             context.count_expensive()?;
             let pair = match (&input.private, algorithm) {
-                (Some(pem), _) => border::import_host_key(&pem.0).map_err(|error| request.invalid("private", error))?,
-                (None, Some(algorithm)) => border::generate_host_key(algorithm).map_err(internal)?,
+                (Some(pem), _) => crypto::import_host_key(&pem.0).map_err(|error| request.invalid("private", error))?,
+                (None, Some(algorithm)) => crypto::generate_host_key(algorithm).map_err(internal)?,
                 (None, None) => {
                     let known = HostKeyAlgorithm::WORDS.join("`, `");
                     return Err(request.invalid("algorithm", format!("must be one of `{known}`")));
@@ -74,7 +73,8 @@ impl Extension for HostKey {
             // The current certificate is accepted again even if it has expired.
             Update::Set(line) if key.certificate.as_ref() == Some(&line) => {}
             Update::Set(line) => {
-                let parsed = auth::parse_host_certificate(&line, &key.public, context.now, context.valid_at.is_none());
+                let parsed =
+                    crate::auth::parse_host_certificate(&line, &key.public, context.now, context.valid_at.is_none());
                 key.certificate = Some(parsed.map_err(|error| request.invalid("certificate", error))?);
             }
         }

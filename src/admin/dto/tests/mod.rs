@@ -6,7 +6,7 @@ mod services;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::admin::border::{HostKeyAlgorithm, generate_host_key};
+use crate::admin::crypto::{HostKeyAlgorithm, generate_host_key};
 use crate::admin::testing::Node;
 use crate::ids::Name;
 

@@ -1,7 +1,7 @@
 //! The SSH, FTP and HTTP sections of a service.
 
 use super::*;
-use crate::auth::algorithms::{self, List};
+use crate::auth::ssh_algorithms::{self, List};
 use crate::catalog::Service;
 
 /// Builds a service whose section `section` is `value`.
@@ -62,7 +62,10 @@ fn an_empty_algorithm_list_means_the_algorithms_of_the_policy() {
         let built = service("sftp", "ssh", &ssh).unwrap();
         assert_eq!(built, service("sftp", "ssh", &json!({"policy": policy})).unwrap());
         for list in List::ALL {
-            assert!(!algorithms::chosen(&built.ssh, list).is_empty(), "{policy}: {list:?}");
+            assert!(
+                !ssh_algorithms::chosen(&built.ssh, list).is_empty(),
+                "{policy}: {list:?}"
+            );
         }
     }
 }

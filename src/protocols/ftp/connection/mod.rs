@@ -3,8 +3,8 @@
 //!
 //! What a command means is left to `state`; what a job does, to `verbs`, `login` and `transfer`.
 
-mod answer;
 mod control;
+mod dispatch;
 mod job;
 mod sign_in;
 
@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::FtpService;
 use super::data::Opening;
-use super::data::marks::Marks;
+use super::data::tls_resumption::Marks;
 use super::limits::{LINGERING_MAX, QUEUE_MAX};
 use super::state::{Policy, State, Tls};
 use super::status::sentence;
@@ -28,7 +28,6 @@ use crate::catalog::{Network, Object, Service, ServiceKind};
 use crate::listener::{Accepted, Drain, Permit, contains};
 use crate::session::{CloseReason, Principal, Registered};
 use crate::x509::ClientCertificate;
-
 use control::{Control, ControlError};
 use job::{Job, Outcome};
 

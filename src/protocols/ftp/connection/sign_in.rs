@@ -11,10 +11,10 @@ use super::{Connection, ConnectionEndError};
 use crate::auth::{AuthError, Joined};
 use crate::catalog::DataPeer;
 use crate::listener::tls::TlsConfigError;
+use crate::protocols::context::{FailedLogin, LoginRequest, SessionStartError};
 use crate::protocols::ftp::limits::CONTROL_HANDSHAKE_MAX;
 use crate::protocols::ftp::login;
 use crate::protocols::ftp::wire::Reply;
-use crate::protocols::node::{FailedLogin, LoginRequest, SessionStartError};
 use crate::session::Principal;
 
 impl Connection {

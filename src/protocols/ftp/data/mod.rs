@@ -1,12 +1,12 @@
 //! Data connections: from the door that the session has opened to a stream that a transfer reads or writes.
 //!
-//! Passive ports are in `passive`, TLS and whose a connection is in `candidates`; what moves over a connection is left
+//! Passive ports are in `passive`, TLS and whose a connection is in `tls_accept`; what moves over a connection is left
 //! to `transfer`.
 
-pub mod candidates;
-pub mod marks;
 pub mod passive;
 pub mod stream;
+pub mod tls_accept;
+pub mod tls_resumption;
 
 use std::future::ready;
 use std::io;
@@ -19,11 +19,10 @@ use tokio::time::timeout;
 use super::limits::DATA_CONNECT_MAX;
 use super::wire::Reply;
 use crate::catalog::DataPeer;
-
-use candidates::{Candidates, proven};
-use marks::Marks;
 use passive::{Given, Lease};
 use stream::{DataStream, Gauge, Sending, Wire};
+use tls_accept::{Candidates, proven};
+use tls_resumption::Marks;
 
 /// What TLS a data connection gets, taken over from the control connection.
 #[derive(Clone)]

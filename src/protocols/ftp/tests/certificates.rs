@@ -9,8 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_rustls::TlsConnector;
 
 use super::client::{Bytes, Client};
-use super::world::World;
-use crate::auth;
+use super::fixture::World;
 use crate::catalog::{
     Account, Authority, CertificateRule, ClientCertificates, DataPeer, RequiredAuth, ServiceKind, TlsVersion,
 };
@@ -18,8 +17,8 @@ use crate::clock::Clock;
 use crate::ids::Name;
 use crate::listener::limits::REFUSED_WAIT;
 use crate::session::CloseReason;
-use crate::x509::testing::{Issuer, anchor, revoking};
-use crate::x509::{RevocationList, testing};
+use crate::x509::RevocationList;
+use crate::x509::testing::{self, Issuer, anchor, revoking};
 
 fn issuer() -> Issuer {
     testing::issuer("Partners")
@@ -113,7 +112,7 @@ fn judged(world: &World) -> Vec<Result<(), CloseReason>> {
     let sessions = world.registry.list();
     sessions
         .iter()
-        .map(|session| auth::revalidate_session(&view, session, "node-1", now))
+        .map(|session| crate::auth::revalidate_session(&view, session, "node-1", now))
         .collect()
 }
 

@@ -5,7 +5,7 @@ use std::process::{Output, Stdio};
 
 use tokio::process::Command;
 
-use super::world::{World, content};
+use super::fixture::{World, content};
 use crate::catalog::{DataPeer, ServiceKind};
 
 const KINDS: [ServiceKind; 2] = [ServiceKind::Ftps, ServiceKind::FtpsImplicit];

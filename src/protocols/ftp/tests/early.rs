@@ -6,7 +6,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 use super::client::{Bytes, Client};
-use super::world::World;
+use super::fixture::World;
 use crate::catalog::{DataPeer, ServiceKind, TlsVersion};
 
 const PATIENCE: Duration = Duration::from_secs(60);

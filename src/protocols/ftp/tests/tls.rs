@@ -4,7 +4,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 
 use super::client::{Bytes, Client};
-use super::world::{World, content};
+use super::fixture::{World, content};
 use crate::catalog::{DataPeer, Service, ServiceKind, TlsVersion};
 use crate::ids::Name;
 use crate::protocols::ftp::limits::{DATA_CLOSE_MAX, LINGERING_MAX};

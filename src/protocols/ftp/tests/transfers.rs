@@ -4,7 +4,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-use super::world::{World, content};
+use super::fixture::{World, content};
 use crate::catalog::ServiceKind;
 use crate::session::CloseReason;
 use crate::units::TimeSpan;

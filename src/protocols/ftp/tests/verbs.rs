@@ -1,4 +1,4 @@
-use super::world::World;
+use super::fixture::World;
 use crate::catalog::pattern::{Scope, Syntax};
 use crate::catalog::{Grant, GrantScope, Operation, Operations, Pattern};
 use crate::path::VirtualPath;

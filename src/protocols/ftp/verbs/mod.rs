@@ -1,11 +1,11 @@
 //! The verbs: what each decides, and what it asks of the Vfs. A file per small family.
 
-pub(super) mod about;
-mod access;
-mod doors;
-pub(super) mod facts;
-pub(super) mod names;
+mod data_setup;
+pub(super) mod features;
+mod login;
+pub(super) mod metadata;
 mod parameters;
+pub(super) mod paths;
 mod security;
 mod transfers;
 
@@ -17,7 +17,7 @@ use crate::clock::Clock;
 use crate::session::Session;
 use crate::vfs::{Vfs, VfsError};
 
-pub(super) use about::{about, before_login};
+pub(super) use features::{about, before_login};
 pub(super) use parameters::{mode, structure};
 
 /// Who asks whom.
@@ -46,9 +46,9 @@ type Answer = Result<Done, VfsError>;
 pub(super) async fn perform(context: Context, task: Task) -> Done {
     let answer = match task {
         Task::Facts(..) | Task::Hash(..) | Task::Xhash(..) | Task::Size(_) | Task::Modified(..) | Task::List(_) => {
-            facts::perform(&context, task).await
+            metadata::perform(&context, task).await
         }
-        other => names::perform(&context, other).await,
+        other => paths::perform(&context, other).await,
     };
     answer.unwrap_or_else(|error| super::status::refusal(&error, &context.session).into())
 }

@@ -1,6 +1,6 @@
 //! Changes: PUT, MKCOL, DELETE, COPY and MOVE (RFC 4918, 9.3 to 9.9).
 //!
-//! How a body becomes a file and how a tree is walked is the file API's; which locks are in the way is left to `guard`.
+//! How a body becomes a file and how a tree is walked is the file API's; which locks are in the way is left to `preconditions`.
 
 use http::{StatusCode, header};
 use hyper::body::{Body, Incoming};
@@ -8,26 +8,26 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::guard::{self, Change};
+use super::preconditions::{self, Change};
 use super::{
     DECLARATION, Depth, Elsewhere, Refusal, RequestContext, bad_request, depth, href, place_of, status_of, xml_answer,
 };
 use crate::catalog::StoragePath;
 use crate::clock::UnixMillis;
 use crate::path::VirtualPath;
-use crate::protocols::http::answer::{self, Response};
 use crate::protocols::http::conditions;
 use crate::protocols::http::files::{hold_to, take};
 use crate::protocols::http::limits::UPLOAD_LONG;
+use crate::protocols::http::response::{self, Response};
 use crate::protocols::tree::{CopyOver, Failure, Walker};
 use crate::vfs::{AttributeChange, Attributes, FileType, OpenFile, OpenOptions, VfsError};
 
 fn problem(status: StatusCode, word: &str, detail: &str) -> Refusal {
-    Box::new(answer::problem(status, word, detail))
+    Box::new(response::problem(status, word, detail))
 }
 
 fn not_here() -> Refusal {
-    Box::new(answer::not_allowed(
+    Box::new(response::not_allowed(
         "OPTIONS, GET, HEAD, PROPFIND, PROPPATCH, LOCK, UNLOCK",
     ))
 }
@@ -50,7 +50,7 @@ pub async fn put(asked: &RequestContext<'_>, body: &mut Incoming) -> Result<Resp
         below: false,
         name: !existed,
     };
-    guard::permit(asked, &[changes]).await?;
+    preconditions::permit(asked, &[changes]).await?;
     let only_new = headers.get(header::IF_NONE_MATCH).is_some_and(|tag| tag == "*");
     let options = OpenOptions {
         write: true,
@@ -79,7 +79,7 @@ pub async fn put(asked: &RequestContext<'_>, body: &mut Incoming) -> Result<Resp
     taken.map_err(|stop| Box::new(stop.answer(asked.session())))?;
     let _working = asked.connection.work();
     if begun.elapsed() > UPLOAD_LONG {
-        guard::still(asked, &changes).await?;
+        preconditions::still(asked, &changes).await?;
     }
     let dated = date(asked, &file).await;
     let published = file.publish().await.map_err(refused)?;
@@ -88,12 +88,12 @@ pub async fn put(asked: &RequestContext<'_>, body: &mut Incoming) -> Result<Resp
     } else {
         StatusCode::CREATED
     };
-    let mut answer = answer::empty(status);
+    let mut answer = response::empty(status);
     if let Some(attributes) = published {
-        answer::set(&mut answer, header::ETAG, &conditions::etag(&attributes));
+        response::set(&mut answer, header::ETAG, &conditions::etag(&attributes));
     }
     if dated {
-        answer::set(&mut answer, MTIME, "accepted");
+        response::set(&mut answer, MTIME, "accepted");
     }
     Ok(answer)
 }
@@ -130,9 +130,9 @@ pub async fn make_folder(asked: &RequestContext<'_>, body: &Incoming) -> Result<
         below: false,
         name: true,
     };
-    guard::permit(asked, &[changes]).await?;
+    preconditions::permit(asked, &[changes]).await?;
     match asked.vfs.make_folder(asked.session(), path, None).await {
-        Ok(()) => Ok(answer::empty(StatusCode::CREATED)),
+        Ok(()) => Ok(response::empty(StatusCode::CREATED)),
         Err(VfsError::Exists) => Err(not_here()),
         Err(error) => Err(asked.refusal(&error)),
     }
@@ -178,18 +178,18 @@ async fn remove(asked: &RequestContext<'_>, path: &VirtualPath) -> Result<(), Re
         .attributes(asked.session(), path, false)
         .await
         .map_err(refused)?;
-    let place = guard::located(asked, path).await?;
+    let place = preconditions::located(asked, path).await?;
     match there.file_type {
         FileType::Folder => {
             let failures = walker(asked).remove_each(path).await.map_err(refused)?;
             if !failures.is_empty() {
-                guard::forget_missing(asked, path, place.as_ref()).await;
+                preconditions::forget_missing(asked, path, place.as_ref()).await;
             }
             ended(asked, path, &failures)?;
         }
         _ => asked.vfs.remove(asked.session(), path).await.map_err(refused)?,
     }
-    guard::forget(asked.locks(), &there, place.as_ref()).await;
+    preconditions::forget(asked.locks(), &there, place.as_ref()).await;
     Ok(())
 }
 
@@ -217,10 +217,10 @@ pub async fn delete(asked: &RequestContext<'_>) -> Result<Response, Refusal> {
         below: true,
         name: true,
     };
-    guard::permit(asked, &[changes]).await?;
+    preconditions::permit(asked, &[changes]).await?;
     let _working = asked.connection.work();
     remove(asked, path).await?;
-    Ok(answer::empty(StatusCode::NO_CONTENT))
+    Ok(response::empty(StatusCode::NO_CONTENT))
 }
 
 /// Where a COPY or MOVE goes to.
@@ -275,7 +275,10 @@ pub async fn relocate(asked: &RequestContext<'_>, moves: bool) -> Result<Respons
     apart(from, &to)?;
     asked.has_folder(&to).await?;
     // By a link, or by two mounts, one place has two names: what is replaced would be what is copied.
-    let places = (guard::located(asked, from).await?, guard::located(asked, &to).await?);
+    let places = (
+        preconditions::located(asked, from).await?,
+        preconditions::located(asked, &to).await?,
+    );
     if let (Some(from), Some(to)) = &places
         && from.storage == to.storage
     {
@@ -294,14 +297,14 @@ pub async fn relocate(asked: &RequestContext<'_>, moves: bool) -> Result<Respons
             name: true,
         });
     }
-    guard::permit(asked, &changes).await?;
+    preconditions::permit(asked, &changes).await?;
     if there.is_some() && !overwrite {
         let detail = "something is at the target already, and it is not to be replaced";
         return Err(problem(StatusCode::PRECONDITION_FAILED, "exists", detail));
     }
     let _working = asked.connection.work();
     carry_out(asked, (from, &source), (&to, there.as_ref()), (moves, deep, overwrite)).await?;
-    Ok(answer::empty(match there {
+    Ok(response::empty(match there {
         Some(_) => StatusCode::NO_CONTENT,
         None => StatusCode::CREATED,
     }))
@@ -325,17 +328,17 @@ async fn carry_out(
         }
         return copy(asked, from, to, is_file(source), (replaces, deep)).await;
     }
-    let place = guard::located(asked, from).await?;
+    let place = preconditions::located(asked, from).await?;
     let moved = if in_the_way {
         replace(asked, (from, source), to, place.as_ref()).await
     } else {
         carry(asked, (from, source), to, replaces).await
     };
     if moved.is_ok() {
-        guard::forget(asked.locks(), source, place.as_ref()).await;
+        preconditions::forget(asked.locks(), source, place.as_ref()).await;
     } else if !is_file(source) {
         // Some of it may have gone.
-        guard::forget_missing(asked, from, place.as_ref()).await;
+        preconditions::forget_missing(asked, from, place.as_ref()).await;
     }
     moved
 }
@@ -371,7 +374,7 @@ async fn replace(
     walker(asked).may_go(to, &aside).await.map_err(refused)?;
     let gone = asked.vfs.attributes(asked.session(), to, false).await;
     let gone = gone.map_err(refused)?;
-    let there = guard::located(asked, to).await?;
+    let there = preconditions::located(asked, to).await?;
     let within = place
         .zip(there.as_ref())
         .is_some_and(|(from, to)| from.storage == to.storage);
@@ -383,8 +386,8 @@ async fn replace(
             let (vfs, session) = (&vfs, live.session());
             let replaced = Walker { vfs, session }.replace(&start, &target, &old).await;
             if replaced.is_ok() {
-                guard::forget(&*locks, &source, place.as_ref()).await;
-                guard::forget(&*locks, &gone, there.as_ref()).await;
+                preconditions::forget(&*locks, &source, place.as_ref()).await;
+                preconditions::forget(&*locks, &gone, there.as_ref()).await;
             }
             replaced
         });
@@ -407,7 +410,7 @@ async fn replace(
             let (vfs, session) = (&vfs, live.session());
             let moved = Walker { vfs, session }.carry_over(&over, &source, left).await;
             if matches!(moved, Ok((true, _))) {
-                guard::forget(&*locks, &gone, there.as_ref()).await;
+                preconditions::forget(&*locks, &gone, there.as_ref()).await;
             }
             moved
         });
@@ -423,7 +426,7 @@ async fn replace(
         drop(asked.vfs.rename(asked.session(), &aside, to, false).await);
         return Err(refusal);
     }
-    guard::forget(asked.locks(), &gone, there.as_ref()).await;
+    preconditions::forget(asked.locks(), &gone, there.as_ref()).await;
     remove(asked, &aside).await
 }
 
@@ -468,7 +471,7 @@ async fn copy_over(
     }
     let gone = asked.vfs.attributes(asked.session(), to, false).await;
     let gone = gone.map_err(refused)?;
-    let there = guard::located(asked, to).await?;
+    let there = preconditions::located(asked, to).await?;
     let (vfs, live, locks) = (asked.vfs.clone(), asked.live.clone(), asked.node().locks.clone());
     // What stays here goes with the request.
     let (stays, left) = oneshot::channel();
@@ -476,7 +479,7 @@ async fn copy_over(
         let (vfs, session) = (&vfs, live.session());
         let copied = Walker { vfs, session }.copy_over(&over, left).await;
         if copied.is_ok() {
-            guard::forget(&*locks, &gone, there.as_ref()).await;
+            preconditions::forget(&*locks, &gone, there.as_ref()).await;
         }
         copied
     });

@@ -1,19 +1,19 @@
 //! LOCK and UNLOCK (RFC 4918, 9.10 and 9.11): locks that hold on every node, until their time is over.
 //!
-//! Keeping them is left to the cluster; what they forbid, to `guard`.
+//! Keeping them is left to the cluster; what they forbid, to `preconditions`.
 
 use http::{StatusCode, header};
 use hyper::body::Incoming;
 
-use super::guard::{self, Change, If};
+use super::preconditions::{self, Change, If};
 use super::xml::Element;
 use super::{DECLARATION, Depth, Refusal, RequestContext, bad_request, condition, depth, read_xml, xml_answer};
 use crate::catalog::limits::LOCK_OWNER_BYTES_MAX;
 use crate::catalog::{Lock, StoragePath};
 use crate::clock::UnixMillis;
-use crate::protocols::held::NotLocked;
-use crate::protocols::http::answer::{self, Response};
 use crate::protocols::http::limits::{LOCK_SECONDS, LOCK_SECONDS_MAX, XML_BYTES_MAX};
+use crate::protocols::http::response::{self, Response};
+use crate::protocols::locks::NotLocked;
 use crate::vfs::{OpenOptions, VfsError};
 
 /// A token as clients see it: a UUID (RFC 9562).
@@ -116,20 +116,22 @@ fn seconds(headers: &http::HeaderMap) -> u32 {
 async fn not_locked(asked: &RequestContext<'_>, place: &StoragePath, error: NotLocked) -> Refusal {
     match error {
         NotLocked::Held(lock) => {
-            let root = guard::known_root_of(asked, &lock, place, asked.path()).await;
+            let root = preconditions::known_root_of(asked, &lock, place, asked.path()).await;
             let inner = format!("<D:no-conflicting-lock><D:href>{root}</D:href></D:no-conflicting-lock>");
             condition(StatusCode::LOCKED, &inner)
         }
         NotLocked::Gone => condition(StatusCode::LOCKED, "<D:no-conflicting-lock/>"),
         NotLocked::Unavailable(reason) => {
             let detail = format!("the cluster could not take the lock: {reason}");
-            let mut answer = answer::problem(StatusCode::SERVICE_UNAVAILABLE, "unavailable", &detail);
-            answer::set(&mut answer, header::RETRY_AFTER, "5");
+            let mut answer = response::problem(StatusCode::SERVICE_UNAVAILABLE, "unavailable", &detail);
+            response::set(&mut answer, header::RETRY_AFTER, "5");
             Box::new(answer)
         }
-        NotLocked::Refused(reason) => {
-            Box::new(answer::problem(StatusCode::INSUFFICIENT_STORAGE, "not-locked", &reason))
-        }
+        NotLocked::Refused(reason) => Box::new(response::problem(
+            StatusCode::INSUFFICIENT_STORAGE,
+            "not-locked",
+            &reason,
+        )),
     }
 }
 
@@ -155,18 +157,18 @@ pub async fn lock(asked: &RequestContext<'_>, body: &mut Incoming) -> Result<Res
             below: false,
             name: true,
         };
-        guard::permit(asked, &[creates]).await?;
+        preconditions::permit(asked, &[creates]).await?;
     } else {
-        guard::permit(asked, &[]).await?;
+        preconditions::permit(asked, &[]).await?;
     }
     let place = asked.vfs.location(asked.session(), asked.path(), true).await;
     let Some(place) = place.map_err(|error| asked.refusal(&error))? else {
         let detail = "a folder that only leads to others cannot be locked";
-        return Err(Box::new(answer::problem(StatusCode::FORBIDDEN, "denied", detail)));
+        return Err(Box::new(response::problem(StatusCode::FORBIDDEN, "denied", detail)));
     };
     let Some(token) = new_token() else {
         let detail = "the random generator failed";
-        return Err(Box::new(answer::problem(
+        return Err(Box::new(response::problem(
             StatusCode::INTERNAL_SERVER_ERROR,
             "random",
             detail,
@@ -194,7 +196,7 @@ pub async fn lock(asked: &RequestContext<'_>, body: &mut Incoming) -> Result<Res
     let status = if existed { StatusCode::OK } else { StatusCode::CREATED };
     let mut answer = discovery(asked, &place, &lock, status);
     let token = format!("<{}>", show_token(token));
-    answer::set(&mut answer, header::HeaderName::from_static("lock-token"), &token);
+    response::set(&mut answer, header::HeaderName::from_static("lock-token"), &token);
     Ok(answer)
 }
 
@@ -212,7 +214,7 @@ async fn make_empty(asked: &RequestContext<'_>) -> Result<(), VfsError> {
 
 fn discovery(asked: &RequestContext<'_>, place: &StoragePath, lock: &Lock, status: StatusCode) -> Response {
     let mut text = format!("{DECLARATION}<D:prop xmlns:D=\"DAV:\"><D:lockdiscovery>");
-    let root = guard::root_of(lock, place, asked.path());
+    let root = preconditions::root_of(lock, place, asked.path());
     write_active(lock, &root, asked.node().clock.now(), &mut text);
     text.push_str("</D:lockdiscovery></D:prop>");
     xml_answer(status, text)
@@ -227,7 +229,7 @@ async fn renew(asked: &RequestContext<'_>) -> Result<Response, Refusal> {
             "a lock to renew is named by its token in `If`; a new one needs a body",
         ));
     }
-    guard::permit(asked, &[]).await?;
+    preconditions::permit(asked, &[]).await?;
     let place = asked.vfs.location(asked.session(), asked.path(), false).await;
     let place = place.map_err(|error| asked.refusal(&error))?;
     let locks = &asked.node().locks;
@@ -277,13 +279,13 @@ pub async fn unlock(asked: &RequestContext<'_>) -> Result<Response, Refusal> {
     };
     if lock.account != *asked.session().account() {
         let detail = "the lock is another account's";
-        return Err(Box::new(answer::problem(StatusCode::FORBIDDEN, "denied", detail)));
+        return Err(Box::new(response::problem(StatusCode::FORBIDDEN, "denied", detail)));
     }
     let _working = asked.connection.work();
     if let Err(error) = locks.release(lock.token, lock.account.clone()).await {
         return Err(not_locked(asked, &lock.place, error).await);
     }
-    Ok(answer::empty(StatusCode::NO_CONTENT))
+    Ok(response::empty(StatusCode::NO_CONTENT))
 }
 
 #[cfg(test)]

@@ -8,12 +8,12 @@
 //! | `PROPFIND`, `PROPPATCH` | `propfind`, `proppatch` |
 //! | `LOCK`, `UNLOCK` | `lock` |
 //!
-//! Which locks and conditions stand in the way of a change is judged by `guard`. Bytes go in and out by the file API's
+//! Which locks and conditions stand in the way of a change is judged by `preconditions`. Bytes go in and out by the file API's
 //! own path; what is allowed is left to the Vfs.
 
 mod change;
-mod guard;
 mod lock;
+mod preconditions;
 mod properties;
 mod propfind;
 mod proppatch;
@@ -26,15 +26,15 @@ use http::{HeaderMap, Method, Request, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::{Body, Incoming};
 
-use super::answer::{self, Response};
 use super::connection::Connection;
 use super::files::{discard, send};
-use super::kept::SessionGuard;
-use super::target::{Target, encode};
-use super::{sign_in, status};
+use super::response::{self, Response};
+use super::session_cache::SessionGuard;
+use super::uri::{Target, encode};
+use super::{auth, status};
 use crate::path::VirtualPath;
 use crate::protocols::ServiceContext;
-use crate::protocols::held::Locks;
+use crate::protocols::locks::Locks;
 use crate::session::Session;
 use crate::vfs::{Attributes, FileType, OpenOptions, Vfs, VfsError};
 
@@ -105,7 +105,7 @@ impl RequestContext<'_> {
             Ok(found) if found.file_type == FileType::Folder => Ok(()),
             Ok(_) | Err(VfsError::NotFound | VfsError::NotFolder) => {
                 let detail = format!("the folder `{parent}` is missing; make it first");
-                Err(Box::new(answer::problem(StatusCode::CONFLICT, "no-folder", &detail)))
+                Err(Box::new(response::problem(StatusCode::CONFLICT, "no-folder", &detail)))
             }
             Err(error) => Err(self.refusal(&error)),
         }
@@ -129,7 +129,7 @@ fn refusal(error: &VfsError, session: &Session) -> Refusal {
 }
 
 fn bad_request(detail: &str) -> Refusal {
-    Box::new(answer::problem(StatusCode::BAD_REQUEST, "malformed", detail))
+    Box::new(response::problem(StatusCode::BAD_REQUEST, "malformed", detail))
 }
 
 /// A refusal whose reason is a condition of WebDAV's own (RFC 4918, 16): `inner` stands in `DAV:error`.
@@ -142,19 +142,19 @@ const DECLARATION: &str = "<?xml version=\"1.0\" encoding=\"utf-8\"?>\n";
 const XML_TYPE: &str = "application/xml; charset=utf-8";
 
 fn xml_answer(status: StatusCode, text: String) -> Response {
-    let mut answer = answer::with(status, answer::whole(text));
-    answer::set(&mut answer, header::CONTENT_TYPE, XML_TYPE);
-    answer::set(&mut answer, header::CACHE_CONTROL, "no-store");
+    let mut answer = response::with(status, response::whole(text));
+    response::set(&mut answer, header::CONTENT_TYPE, XML_TYPE);
+    response::set(&mut answer, header::CACHE_CONTROL, "no-store");
     answer
 }
 
 /// The answer to OPTIONS anywhere: clients ask the top before they sign in, to learn whether this is WebDAV at all.
 pub fn options() -> Response {
-    let mut answer = answer::empty(StatusCode::OK);
-    answer::set(&mut answer, header::ALLOW, ALLOWED);
-    answer::set(&mut answer, header::HeaderName::from_static("dav"), "1, 2, 3");
-    answer::set(&mut answer, header::HeaderName::from_static("ms-author-via"), "DAV");
-    answer::set(&mut answer, header::CONTENT_LENGTH, "0");
+    let mut answer = response::empty(StatusCode::OK);
+    response::set(&mut answer, header::ALLOW, ALLOWED);
+    response::set(&mut answer, header::HeaderName::from_static("dav"), "1, 2, 3");
+    response::set(&mut answer, header::HeaderName::from_static("ms-author-via"), "DAV");
+    response::set(&mut answer, header::CONTENT_LENGTH, "0");
     answer
 }
 
@@ -181,7 +181,7 @@ async fn answer_head(connection: &Arc<Connection>, head: &Parts, body: &mut Inco
     if head.method == Method::OPTIONS {
         return options();
     }
-    let live = match sign_in::session(connection, &head.headers).await {
+    let live = match auth::session(connection, &head.headers).await {
         Ok(live) => live,
         Err(refused) => return refused.answer(),
     };
@@ -208,7 +208,7 @@ async fn answer_head(connection: &Arc<Connection>, head: &Parts, body: &mut Inco
         "PROPPATCH" => proppatch::answer(&asked, body).await,
         "LOCK" => lock::lock(&asked, body).await,
         "UNLOCK" => lock::unlock(&asked).await,
-        _ => return answer::not_allowed(ALLOWED),
+        _ => return response::not_allowed(ALLOWED),
     };
     done.unwrap_or_else(|refused| *refused)
 }
@@ -219,9 +219,13 @@ async fn get(asked: &RequestContext<'_>) -> Result<Response, Refusal> {
     if attributes.file_type == FileType::Folder {
         let text = "This is a WebDAV folder: open it with a WebDAV client.\n";
         let head = asked.head.method == Method::HEAD;
-        let body = if head { answer::nothing() } else { answer::whole(text) };
-        let mut answer = answer::with(StatusCode::OK, body);
-        answer::set(&mut answer, header::CONTENT_TYPE, "text/plain; charset=utf-8");
+        let body = if head {
+            response::nothing()
+        } else {
+            response::whole(text)
+        };
+        let mut answer = response::with(StatusCode::OK, body);
+        response::set(&mut answer, header::CONTENT_TYPE, "text/plain; charset=utf-8");
         return Ok(answer);
     }
     if asked.target.as_folder {
@@ -256,7 +260,7 @@ async fn read_xml(body: &mut Incoming, max: usize) -> Result<Option<xml::Element
 
 fn too_long(max: usize) -> Refusal {
     let detail = format!("the XML has more than {max} bytes");
-    Box::new(answer::problem(StatusCode::PAYLOAD_TOO_LARGE, "too-large", &detail))
+    Box::new(response::problem(StatusCode::PAYLOAD_TOO_LARGE, "too-large", &detail))
 }
 
 /// How deep a request goes (RFC 4918, 10.2).

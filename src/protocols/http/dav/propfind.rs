@@ -17,17 +17,17 @@ use hyper::body::{Frame, Incoming};
 use super::properties::{self, LIVE, QUOTA, Subject};
 use super::xml::{self, DAV, Element, QName};
 use super::{
-    DECLARATION, Depth, Refusal, RequestContext, XML_TYPE, bad_request, condition, depth, guard, href, read_xml,
-    xml_answer,
+    DECLARATION, Depth, Refusal, RequestContext, XML_TYPE, bad_request, condition, depth, href, preconditions,
+    read_xml, xml_answer,
 };
 use crate::catalog::{Lock, StoragePath};
 use crate::clock::{Clock, UnixMillis};
 use crate::path::VirtualPath;
-use crate::protocols::http::answer::{self, Response};
-use crate::protocols::http::kept::SessionGuard;
 use crate::protocols::http::limits::{
     ENTRIES_PER_STEP, LOCKS_TOLD_MAX, NOTES_PER_STEP, PROPERTIES_MAX, TRANSFER_BYTES, XML_BYTES_MAX,
 };
+use crate::protocols::http::response::{self, Response};
+use crate::protocols::http::session_cache::SessionGuard;
 use crate::vfs::{Attributes, Entry, FileType, Listing, Space, Vfs, VfsError};
 
 /// Which properties are asked for.
@@ -178,7 +178,7 @@ pub async fn answer(asked: &RequestContext<'_>, body: &mut Incoming) -> Result<R
     };
     let mut locks = None;
     if wanted.asks_for_locks()
-        && let Some(place) = guard::located(asked, asked.path()).await?
+        && let Some(place) = preconditions::located(asked, asked.path()).await?
     {
         if wanted.asks(&["lockdiscovery"]) {
             asked.node().locks.catch_up().await;
@@ -206,9 +206,9 @@ pub async fn answer(asked: &RequestContext<'_>, body: &mut Incoming) -> Result<R
     };
     let mut text = format!("{DECLARATION}<D:multistatus xmlns:D=\"DAV:\">\n");
     teller.own(&attributes, &mut text).await.map_err(refused)?;
-    let mut answer = answer::with(StatusCode::MULTI_STATUS, streamed(text, listing, teller));
-    answer::set(&mut answer, header::CONTENT_TYPE, XML_TYPE);
-    answer::set(&mut answer, header::CACHE_CONTROL, "no-store");
+    let mut answer = response::with(StatusCode::MULTI_STATUS, streamed(text, listing, teller));
+    response::set(&mut answer, header::CONTENT_TYPE, XML_TYPE);
+    response::set(&mut answer, header::CACHE_CONTROL, "no-store");
     Ok(answer)
 }
 
@@ -254,10 +254,10 @@ pub async fn top(head: &Parts, body: &mut Incoming, now: UnixMillis) -> Result<R
 }
 
 /// A failure in the middle breaks the answer.
-fn streamed(mut first: String, listing: Option<Listing>, teller: Teller) -> answer::Body {
+fn streamed(mut first: String, listing: Option<Listing>, teller: Teller) -> response::Body {
     let Some(listing) = listing else {
         first.push_str(END);
-        return answer::whole(first);
+        return response::whole(first);
     };
     let rest = stream::unfold(Some((listing, Read::default(), teller)), async |state| {
         let (mut listing, mut read, teller) = state?;
@@ -345,7 +345,7 @@ impl Teller {
         };
         let all = locks.on(path.below(&self.folder).unwrap_or_default()).into_iter();
         all.map(|(lock, here)| {
-            let root = guard::root_of(&lock, &here, path);
+            let root = preconditions::root_of(&lock, &here, path);
             (lock, root)
         })
         .collect()

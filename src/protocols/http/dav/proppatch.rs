@@ -7,14 +7,14 @@ use std::sync::Arc;
 use http::StatusCode;
 use hyper::body::Incoming;
 
-use super::guard::{self, Change};
+use super::preconditions::{self, Change};
 use super::properties::{self, LIVE, QUOTA, WINDOWS};
 use super::xml::{self, DAV, Element, QName};
 use super::{DECLARATION, Refusal, RequestContext, bad_request, href, read_xml, status_of, xml_answer};
 use crate::clock::UnixMillis;
-use crate::protocols::http::answer::Response;
 use crate::protocols::http::conditions::parse_date;
 use crate::protocols::http::limits::{PROPERTIES_MAX, XML_CHANGE_BYTES_MAX};
+use crate::protocols::http::response::Response;
 use crate::vfs::{AttributeChange, FileType, VfsError};
 
 /// One change.
@@ -124,7 +124,7 @@ pub async fn answer(asked: &RequestContext<'_>, body: &mut Incoming) -> Result<R
         below: false,
         name: false,
     };
-    guard::permit(asked, &[changes]).await?;
+    preconditions::permit(asked, &[changes]).await?;
     let plan = plan(&all);
     let mut whole = None;
     if plan.failed.iter().all(Option::is_none)

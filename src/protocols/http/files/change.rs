@@ -8,9 +8,9 @@ use serde_json::Value;
 use super::{Refusal, RequestContext, bad_request, bad_target, entry, href};
 use crate::clock::UnixMillis;
 use crate::path::VirtualPath;
-use crate::protocols::http::answer::{self, Response};
 use crate::protocols::http::limits::JSON_BYTES_MAX;
-use crate::protocols::http::target::BadTarget;
+use crate::protocols::http::response::{self, Response};
+use crate::protocols::http::uri::BadTarget;
 use crate::protocols::http::{conditions, status};
 use crate::protocols::tree::{Failure, Walker};
 use crate::vfs::{AttributeChange, FileType, VfsError};
@@ -64,7 +64,7 @@ pub(super) fn stale(there: bool) -> Response {
         true => "what is there is not what the condition names; read it again",
         false => "nothing is there, and the condition names something",
     };
-    answer::problem(StatusCode::PRECONDITION_FAILED, "stale", detail)
+    response::problem(StatusCode::PRECONDITION_FAILED, "stale", detail)
 }
 
 /// DELETE.
@@ -73,7 +73,7 @@ pub(super) async fn delete(asked: &RequestContext<'_>, head: &http::request::Par
     if asked.path().is_root() {
         // All that an account has must not go by one path too short.
         let detail = "the topmost folder may not be removed; name what is to go";
-        return Err(Box::new(answer::problem(StatusCode::FORBIDDEN, "denied", detail)));
+        return Err(Box::new(response::problem(StatusCode::FORBIDDEN, "denied", detail)));
     }
     asked.conditions(head, false).await?;
     let refused = |error| asked.refusal(&error);
@@ -87,7 +87,7 @@ pub(super) async fn delete(asked: &RequestContext<'_>, head: &http::request::Par
         _ => asked.vfs().remove(asked.session(), asked.path()).await,
     };
     done.map_err(refused)?;
-    Ok(answer::empty(StatusCode::NO_CONTENT))
+    Ok(response::empty(StatusCode::NO_CONTENT))
 }
 
 /// POST: one of `mkdir`, `move-to` and `copy-to`.
@@ -113,8 +113,8 @@ pub(super) async fn post(asked: &RequestContext<'_>, head: &http::request::Parts
 }
 
 fn created(path: &VirtualPath, folder: bool) -> Response {
-    let mut answer = answer::empty(StatusCode::CREATED);
-    answer::set(&mut answer, header::LOCATION, &href(path, folder));
+    let mut answer = response::empty(StatusCode::CREATED);
+    response::set(&mut answer, header::LOCATION, &href(path, folder));
     answer
 }
 
@@ -152,7 +152,7 @@ pub(super) async fn patch(asked: &RequestContext<'_>, body: &mut Incoming) -> Re
     set.map_err(refused)?;
     let attributes = asked.attributes().await.map_err(refused)?;
     let name = asked.path().file_name().unwrap_or_default();
-    Ok(answer::json(StatusCode::OK, &entry(asked.path(), name, &attributes)))
+    Ok(response::json(StatusCode::OK, &entry(asked.path(), name, &attributes)))
 }
 
 fn change(body: &[u8]) -> Result<AttributeChange, AttributeBodyError> {

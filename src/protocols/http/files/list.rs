@@ -11,13 +11,13 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use serde_json::json;
 
-use super::ahead::Part;
+use super::page_cache::Part;
 use super::{Refusal, RequestContext, bad_request, entry, href};
 use crate::path::VirtualPath;
-use crate::protocols::http::answer::{self, Response};
-use crate::protocols::http::kept::SessionGuard;
 use crate::protocols::http::limits::{AHEAD_ENTRIES, ENTRIES_PER_STEP, PAGE_ENTRIES, PAGE_ENTRIES_MAX, TRANSFER_BYTES};
-use crate::protocols::http::target::encode;
+use crate::protocols::http::response::{self, Response};
+use crate::protocols::http::session_cache::SessionGuard;
+use crate::protocols::http::uri::encode;
 use crate::vfs::{Attributes, Entry, Listing, VfsError};
 
 /// Lines of JSON.
@@ -34,10 +34,10 @@ pub(super) async fn folder(
     if head.method == Method::HEAD {
         // That it is there is asked, not what is in it: it is not read, and who may not list it learns it too.
         page_limit(asked)?;
-        let mut answer = answer::empty(StatusCode::OK);
+        let mut answer = response::empty(StatusCode::OK);
         let content_type = if in_lines { LINES } else { "application/json" };
-        answer::set(&mut answer, header::CONTENT_TYPE, content_type);
-        answer::set(&mut answer, header::CACHE_CONTROL, "no-store");
+        response::set(&mut answer, header::CONTENT_TYPE, content_type);
+        response::set(&mut answer, header::CACHE_CONTROL, "no-store");
         return Ok(answer);
     }
     let listing = asked.vfs().list(asked.session(), asked.path()).await;
@@ -158,16 +158,16 @@ fn shown(asked: &RequestContext<'_>, page: Page, limit: usize) -> Response {
     };
     let first = pieces.next().unwrap_or_default();
     let body = if pieces.end.is_none() {
-        answer::whole(first)
+        response::whole(first)
     } else {
         let all = std::iter::once(first).chain(pieces);
         StreamBody::new(stream::iter(all.map(|piece| Ok::<_, io::Error>(Frame::data(piece))))).boxed_unsync()
     };
-    let mut answer = answer::with(StatusCode::OK, body);
-    answer::set(&mut answer, header::CONTENT_TYPE, "application/json");
-    answer::set(&mut answer, header::CACHE_CONTROL, "no-store");
+    let mut answer = response::with(StatusCode::OK, body);
+    response::set(&mut answer, header::CONTENT_TYPE, "application/json");
+    response::set(&mut answer, header::CACHE_CONTROL, "no-store");
     if let Some(next) = next {
-        answer::set(&mut answer, header::LINK, &format!("<{next}>; rel=\"next\""));
+        response::set(&mut answer, header::LINK, &format!("<{next}>; rel=\"next\""));
     }
     answer
 }
@@ -236,9 +236,9 @@ fn streamed(listing: Listing, live: Arc<SessionGuard>, folder: VirtualPath) -> R
         }
     });
     let body = StreamBody::new(steps.map(|step| step.map(Frame::data))).boxed_unsync();
-    let mut answer = answer::with(StatusCode::OK, body);
-    answer::set(&mut answer, header::CONTENT_TYPE, LINES);
-    answer::set(&mut answer, header::CACHE_CONTROL, "no-store");
+    let mut answer = response::with(StatusCode::OK, body);
+    response::set(&mut answer, header::CONTENT_TYPE, LINES);
+    response::set(&mut answer, header::CACHE_CONTROL, "no-store");
     answer
 }
 

@@ -15,13 +15,13 @@
 //! Uploads in steps are under `/api/files/v1/uploads`, by tus 1.0; several files and folders come as one from
 //! `/api/files/v1/archive`; `/api/files/v1/openapi.json` tells tools of all this.
 //!
-//! Signing in is left to `sign_in`; what is allowed, to the Vfs.
+//! Signing in is left to `auth`; what is allowed, to the Vfs.
 
-mod ahead;
 mod archive;
 mod change;
 mod list;
 mod openapi;
+mod page_cache;
 mod read;
 mod tus;
 mod write;
@@ -33,15 +33,15 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use serde_json::{Value, json};
 
-pub(super) use ahead::{Ahead, Part};
+pub(super) use page_cache::{Ahead, Part};
 pub(super) use read::send;
 pub(super) use write::{hold_to, take};
 
-use super::answer::{self, Response};
 use super::connection::Connection;
-use super::kept::SessionGuard;
 use super::limits::{DISCARD_BYTES_MAX, DISCARD_WAIT};
-use super::target::{BadTarget, Query, Target, encode};
+use super::response::{self, Response};
+use super::session_cache::SessionGuard;
+use super::uri::{BadTarget, Query, Target, encode};
 use super::{status, web_session};
 use crate::path::{PathError, VirtualPath};
 use crate::session::Session;
@@ -139,7 +139,7 @@ impl RequestContext<'_> {
 }
 
 fn bad_request(detail: &str) -> Refusal {
-    Box::new(answer::problem(StatusCode::BAD_REQUEST, "malformed", detail))
+    Box::new(response::problem(StatusCode::BAD_REQUEST, "malformed", detail))
 }
 
 /// A target that names nothing; a name that no file can have is what is wrong with it, not its form.
@@ -147,7 +147,7 @@ fn bad_target(bad: &BadTarget) -> Refusal {
     match bad {
         BadTarget::Path(PathError::TooLong | PathError::ComponentTooLong) => {
             let (status, word) = status::of(&VfsError::InvalidName(String::new()));
-            Box::new(answer::problem(status, word, &bad.to_string()))
+            Box::new(response::problem(status, word, &bad.to_string()))
         }
         _ => bad_request(&bad.to_string()),
     }
@@ -167,7 +167,7 @@ pub async fn answer(connection: &Arc<Connection>, request: Request<Incoming>) ->
 /// All but reading lies in boxes, as other faces do.
 async fn answer_head(connection: &Arc<Connection>, head: &http::request::Parts, body: &mut Incoming) -> Response {
     let Some((at, place)) = Place::of(head.uri.path()) else {
-        return answer::problem(
+        return response::problem(
             StatusCode::NOT_FOUND,
             "not-found",
             "the file API has nothing here; files are under /api/files/v1/tree",
@@ -177,8 +177,8 @@ async fn answer_head(connection: &Arc<Connection>, head: &http::request::Parts, 
         return Box::pin(tus::answer(connection, head, body, place)).await;
     }
     if head.method == Method::OPTIONS {
-        let mut answer = answer::empty(StatusCode::NO_CONTENT);
-        answer::set(&mut answer, http::header::ALLOW, at.allowed());
+        let mut answer = response::empty(StatusCode::NO_CONTENT);
+        response::set(&mut answer, http::header::ALLOW, at.allowed());
         return answer;
     }
     let live = match web_session::session(connection, head).await {
@@ -209,7 +209,7 @@ async fn answer_head(connection: &Arc<Connection>, head: &http::request::Parts, 
         Method::DELETE => Box::pin(change::delete(&asked, head)).await,
         Method::POST => Box::pin(change::post(&asked, head)).await,
         Method::PATCH => Box::pin(change::patch(&asked, body)).await,
-        _ => return answer::not_allowed(ALLOWED),
+        _ => return response::not_allowed(ALLOWED),
     };
     done.unwrap_or_else(|refused| *refused)
 }

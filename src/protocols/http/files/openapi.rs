@@ -8,8 +8,8 @@ use http::{Method, StatusCode, header};
 use serde_json::{Map, Value, json};
 
 use crate::openapi::{Doc, Document, fields, list, named, of_type, problem};
-use crate::protocols::http::answer::{self, Response};
 use crate::protocols::http::limits::{ARCHIVE_PATHS_MAX, PAGE_ENTRIES, PAGE_ENTRIES_MAX};
+use crate::protocols::http::response::{self, Response};
 
 /// Where the document is.
 pub(super) const PLACE: &str = "/openapi.json";
@@ -32,12 +32,12 @@ pub(super) fn answer(method: &Method) -> Response {
     static TEXT: OnceLock<String> = OnceLock::new();
     let text = TEXT.get_or_init(|| document().to_string()).as_str();
     let body = match *method {
-        Method::GET => answer::whole(text),
-        Method::HEAD => answer::nothing(),
-        _ => return answer::not_allowed(ALLOWED),
+        Method::GET => response::whole(text),
+        Method::HEAD => response::nothing(),
+        _ => return response::not_allowed(ALLOWED),
     };
-    let mut answer = answer::with(StatusCode::OK, body);
-    answer::set(&mut answer, header::CONTENT_TYPE, "application/json");
+    let mut answer = response::with(StatusCode::OK, body);
+    response::set(&mut answer, header::CONTENT_TYPE, "application/json");
     answer
 }
 

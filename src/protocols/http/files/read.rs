@@ -13,12 +13,12 @@ use serde_json::json;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::{Refusal, RequestContext, bad_request, entry, list};
-use crate::protocols::http::answer::{self, Body, Response};
 use crate::protocols::http::conditions::{self, Current, Ranges, Verdict};
-use crate::protocols::http::kept::SessionGuard;
 use crate::protocols::http::limits::{
     AT_ONCE_BYTES, CHECKSUM_BYTES_MAX, READS_AHEAD, READS_AHEAD_OF_ALL, TRANSFER_BYTES,
 };
+use crate::protocols::http::response::{self, Body, Response};
+use crate::protocols::http::session_cache::SessionGuard;
 use crate::vfs::{Attributes, FileType, Hash, Hashing, OpenFile, VfsError};
 use crate::x509::hex;
 
@@ -44,7 +44,7 @@ pub(super) async fn get(asked: &RequestContext<'_>, head: &http::request::Parts)
         return Err(asked.refusal(&unread.unwrap_or(VfsError::NotFolder)));
     };
     Ok(match head.method {
-        Method::HEAD => answer.map(|_| answer::nothing()),
+        Method::HEAD => answer.map(|_| response::nothing()),
         _ => answer,
     })
 }
@@ -72,7 +72,7 @@ async fn stat(asked: &RequestContext<'_>, attributes: &Attributes) -> Result<Res
         let hashed = hashed.map_err(|error| asked.refusal(&error))?;
         shown["checksum"] = json!({ "algorithm": String::from_utf8_lossy(word), "value": hex(&hashed) });
     }
-    Ok(answer::json(StatusCode::OK, &shown))
+    Ok(response::json(StatusCode::OK, &shown))
 }
 
 /// A file's bytes; `None`: it is a folder.
@@ -105,8 +105,8 @@ pub fn send(
         file.end_unread();
     }
     let mut answer = match verdict {
-        Verdict::NotModified => answer::empty(StatusCode::NOT_MODIFIED),
-        Verdict::Failed => return answer::problem(StatusCode::PRECONDITION_FAILED, "stale", "the file has changed"),
+        Verdict::NotModified => response::empty(StatusCode::NOT_MODIFIED),
+        Verdict::Failed => return response::problem(StatusCode::PRECONDITION_FAILED, "stale", "the file has changed"),
         Verdict::Go => {
             let ranges = match head.method {
                 Method::GET => conditions::ranges(&head.headers, attributes.size, current),
@@ -115,20 +115,20 @@ pub fn send(
             pieces(file, live, attributes.size, ranges, head)
         }
     };
-    answer::set(&mut answer, header::ETAG, &etag);
-    answer::set(
+    response::set(&mut answer, header::ETAG, &etag);
+    response::set(
         &mut answer,
         header::LAST_MODIFIED,
         &conditions::show_date(attributes.modified),
     );
-    answer::set_fixed(&mut answer, header::ACCEPT_RANGES, "bytes");
-    answer::set_fixed(&mut answer, header::CACHE_CONTROL, "private, no-cache");
-    answer::set_fixed(
+    response::set_fixed(&mut answer, header::ACCEPT_RANGES, "bytes");
+    response::set_fixed(&mut answer, header::CACHE_CONTROL, "private, no-cache");
+    response::set_fixed(
         &mut answer,
         header::CONTENT_SECURITY_POLICY,
         "sandbox; default-src 'none'",
     );
-    answer::set(&mut answer, header::CONTENT_DISPOSITION, &disposition(name));
+    response::set(&mut answer, header::CONTENT_DISPOSITION, &disposition(name));
     answer
 }
 
@@ -141,7 +141,7 @@ pub(super) fn disposition(name: &[u8]) -> String {
             _ => '_',
         })
         .collect();
-    let exact = crate::protocols::http::target::encode(name).replace('/', "%2F");
+    let exact = crate::protocols::http::uri::encode(name).replace('/', "%2F");
     format!("attachment; filename=\"{plain}\"; filename*=UTF-8''{exact}")
 }
 
@@ -155,18 +155,18 @@ fn pieces(file: OpenFile, live: Arc<SessionGuard>, size: u64, ranges: Ranges, he
         Ranges::Unsatisfiable => {
             file.end_unread();
             let detail = format!("the file has {size} bytes, and none of those that were asked for");
-            let mut answer = answer::problem(StatusCode::RANGE_NOT_SATISFIABLE, "range", &detail);
-            answer::set(&mut answer, header::CONTENT_RANGE, &format!("bytes */{size}"));
+            let mut answer = response::problem(StatusCode::RANGE_NOT_SATISFIABLE, "range", &detail);
+            response::set(&mut answer, header::CONTENT_RANGE, &format!("bytes */{size}"));
             answer
         }
         Ranges::Whole => {
             let body = if head.method == Method::HEAD {
-                answer::nothing()
+                response::nothing()
             } else {
                 all(file, live, size, head.version)
             };
-            let mut answer = answer::with(StatusCode::OK, body);
-            answer::set_fixed(&mut answer, header::CONTENT_TYPE, OCTETS);
+            let mut answer = response::with(StatusCode::OK, body);
+            response::set_fixed(&mut answer, header::CONTENT_TYPE, OCTETS);
             length(&mut answer, size);
             answer
         }
@@ -174,9 +174,9 @@ fn pieces(file: OpenFile, live: Arc<SessionGuard>, size: u64, ranges: Ranges, he
             [(first, last)] => {
                 file.is_asked_for(last - first + 1);
                 let body = bytes(Arc::new(file), live, first, last - first + 1);
-                let mut answer = answer::with(StatusCode::PARTIAL_CONTENT, body);
-                answer::set_fixed(&mut answer, header::CONTENT_TYPE, OCTETS);
-                answer::set(
+                let mut answer = response::with(StatusCode::PARTIAL_CONTENT, body);
+                response::set_fixed(&mut answer, header::CONTENT_TYPE, OCTETS);
+                response::set(
                     &mut answer,
                     header::CONTENT_RANGE,
                     &format!("bytes {first}-{last}/{size}"),
@@ -193,7 +193,7 @@ fn pieces(file: OpenFile, live: Arc<SessionGuard>, size: u64, ranges: Ranges, he
 fn several(file: Arc<OpenFile>, live: &Arc<SessionGuard>, size: u64, list: &[(u64, u64)]) -> Response {
     let mut random = [0; 16];
     if aws_lc_rs::rand::fill(&mut random).is_err() {
-        return answer::problem(
+        return response::problem(
             StatusCode::INTERNAL_SERVER_ERROR,
             "random",
             "the random generator failed",
@@ -204,7 +204,7 @@ fn several(file: Arc<OpenFile>, live: &Arc<SessionGuard>, size: u64, list: &[(u6
     let mut total = 0;
     let mut text = |text: String, parts: &mut Vec<Body>| {
         total += text.len() as u64;
-        parts.push(answer::whole(text));
+        parts.push(response::whole(text));
     };
     for (first, last) in list {
         let head =
@@ -218,10 +218,10 @@ fn several(file: Arc<OpenFile>, live: &Arc<SessionGuard>, size: u64, list: &[(u6
     total += asked_for;
     let frames = futures_util::stream::iter(parts).flat_map(BodyExt::into_data_stream);
     let body = StreamBody::new(frames.map(|data| data.map(Frame::data))).boxed_unsync();
-    let mut answer = answer::with(StatusCode::PARTIAL_CONTENT, body);
+    let mut answer = response::with(StatusCode::PARTIAL_CONTENT, body);
     let content_type = format!("multipart/byteranges; boundary={boundary}");
-    answer::set(&mut answer, header::CONTENT_TYPE, &content_type);
-    answer::set(&mut answer, header::CONTENT_LENGTH, &total.to_string());
+    response::set(&mut answer, header::CONTENT_TYPE, &content_type);
+    response::set(&mut answer, header::CONTENT_LENGTH, &total.to_string());
     answer
 }
 

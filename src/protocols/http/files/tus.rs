@@ -23,11 +23,11 @@ use hyper::body::{Body, Incoming};
 use super::write::Upload;
 use super::{PREFIX, Refusal, bad_request, bad_target, href};
 use crate::path::VirtualPath;
-use crate::protocols::http::answer::{self, Response};
 use crate::protocols::http::connection::Connection;
-use crate::protocols::http::kept::SessionGuard;
 use crate::protocols::http::limits::{NOTE_BYTES_MAX, UPLOAD_KEPT};
-use crate::protocols::http::target::BadTarget;
+use crate::protocols::http::response::{self, Response};
+use crate::protocols::http::session_cache::SessionGuard;
+use crate::protocols::http::uri::BadTarget;
 use crate::protocols::http::{conditions, status, web_session};
 use crate::session::Session;
 use crate::vfs::{Hash, NewUpload, ResumableUpload, RunningHash, UploadState, Vfs, VfsError};
@@ -101,7 +101,7 @@ pub(super) async fn answer(
         .is_none_or(|version| version != "1.0.0")
     {
         let detail = "the request must say `Tus-Resumable: 1.0.0`, the only version that is spoken here";
-        let mut answer = answer::problem(StatusCode::PRECONDITION_FAILED, "tus-version", detail);
+        let mut answer = response::problem(StatusCode::PRECONDITION_FAILED, "tus-version", detail);
         put(&mut answer, "tus-version", "1.0.0");
         answer
     } else {
@@ -119,13 +119,13 @@ pub(super) async fn answer(
 }
 
 fn put(answer: &mut Response, name: &'static str, value: &str) {
-    answer::set(answer, header::HeaderName::from_static(name), value);
+    response::set(answer, header::HeaderName::from_static(name), value);
 }
 
 fn options(connection: &Connection, place: &str) -> Response {
-    let mut answer = answer::empty(StatusCode::NO_CONTENT);
+    let mut answer = response::empty(StatusCode::NO_CONTENT);
     let allowed = if place.is_empty() { ON_ALL } else { ON_ONE };
-    answer::set(&mut answer, header::ALLOW, allowed);
+    response::set(&mut answer, header::ALLOW, allowed);
     put(&mut answer, "tus-version", "1.0.0");
     let extensions = "creation,creation-with-upload,creation-defer-length,expiration,checksum,termination";
     put(&mut answer, "tus-extension", extensions);
@@ -146,7 +146,7 @@ async fn ask(
     if matches!(place, "" | "/") {
         return match *method {
             Method::POST => create(asked, body).await,
-            _ => Err(Box::new(answer::not_allowed(ON_ALL))),
+            _ => Err(Box::new(response::not_allowed(ON_ALL))),
         };
     }
     let id = place.strip_prefix('/').filter(|id| id.len() == 32);
@@ -158,7 +158,7 @@ async fn ask(
         Method::HEAD => look(asked, id).await,
         Method::PATCH => patch(asked, id, body).await,
         Method::DELETE => end(asked, id).await,
-        _ => Err(Box::new(answer::not_allowed(ON_ONE))),
+        _ => Err(Box::new(response::not_allowed(ON_ONE))),
     }
 }
 
@@ -238,7 +238,7 @@ async fn create(asked: &RequestContext<'_>, body: &mut Incoming) -> Result<Respo
             // The upload exists: the client learns where, and goes on from what came.
             Err(refused) if with_bytes && length != Some(0) => {
                 let mut refused = *refused;
-                answer::set(&mut refused, header::LOCATION, &place);
+                response::set(&mut refused, header::LOCATION, &place);
                 return Err(Box::new(refused));
             }
             Err(refused) => return Err(refused),
@@ -246,11 +246,11 @@ async fn create(asked: &RequestContext<'_>, body: &mut Incoming) -> Result<Respo
         *answer.status_mut() = StatusCode::CREATED;
         answer
     } else {
-        let mut answer = answer::empty(StatusCode::CREATED);
+        let mut answer = response::empty(StatusCode::CREATED);
         expires(&mut answer, asked.connection.service.node.clock.now().0, UPLOAD_KEPT);
         answer
     };
-    answer::set(&mut answer, header::LOCATION, &place);
+    response::set(&mut answer, header::LOCATION, &place);
     Ok(answer)
 }
 
@@ -274,13 +274,13 @@ fn fits(asked: &RequestContext<'_>, length: Option<u64>) -> Result<(), Refusal> 
 }
 
 fn too_large(detail: &str) -> Refusal {
-    Box::new(answer::problem(StatusCode::PAYLOAD_TOO_LARGE, "too-large", detail))
+    Box::new(response::problem(StatusCode::PAYLOAD_TOO_LARGE, "too-large", detail))
 }
 
 fn locked() -> Refusal {
     let detail = "another request goes on with this upload; try again when it is done";
-    let mut answer = answer::problem(StatusCode::LOCKED, "locked", detail);
-    answer::set(&mut answer, header::RETRY_AFTER, "1");
+    let mut answer = response::problem(StatusCode::LOCKED, "locked", detail);
+    response::set(&mut answer, header::RETRY_AFTER, "1");
     Box::new(answer)
 }
 
@@ -289,7 +289,7 @@ async fn look(asked: &RequestContext<'_>, id: u128) -> Result<Response, Refusal>
     let _working = asked.connection.work();
     let state = asked.vfs().steps(asked.session(), id).await;
     let state = state.map_err(|error| asked.refusal(&error))?.ok_or_else(locked)?;
-    let mut answer = answer::empty(StatusCode::OK);
+    let mut answer = response::empty(StatusCode::OK);
     if state.length == Some(state.offset) {
         let upload = asked.vfs().go_on_with_steps(asked.session(), id).await;
         let upload = upload.map_err(|error| asked.refusal(&error))?.ok_or_else(locked)?;
@@ -301,7 +301,7 @@ async fn look(asked: &RequestContext<'_>, id: u128) -> Result<Response, Refusal>
         None => put(&mut answer, "upload-defer-length", "1"),
     }
     put(&mut answer, "upload-metadata", &state.note);
-    answer::set(&mut answer, header::CACHE_CONTROL, "no-store");
+    response::set(&mut answer, header::CACHE_CONTROL, "no-store");
     Ok(answer)
 }
 
@@ -313,7 +313,7 @@ fn stands(answer: &mut Response, state: &UploadState) {
 /// DELETE.
 async fn end(asked: &RequestContext<'_>, id: u128) -> Result<Response, Refusal> {
     match asked.vfs().end_steps(asked.session(), id).await {
-        Ok(true) => Ok(answer::empty(StatusCode::NO_CONTENT)),
+        Ok(true) => Ok(response::empty(StatusCode::NO_CONTENT)),
         Ok(false) => Err(locked()),
         Err(error) => Err(asked.refusal(&error)),
     }
@@ -328,7 +328,7 @@ async fn patch(asked: &RequestContext<'_>, id: u128, body: &mut Incoming) -> Res
         .is_none_or(|kind| kind != OFFSET_BYTES)
     {
         let detail = "the bytes of an upload are sent as `application/offset+octet-stream`";
-        let answer = answer::problem(StatusCode::UNSUPPORTED_MEDIA_TYPE, "media-type", detail);
+        let answer = response::problem(StatusCode::UNSUPPORTED_MEDIA_TYPE, "media-type", detail);
         return Err(Box::new(answer));
     }
     let offset = asked.number("upload-offset")?;
@@ -388,7 +388,7 @@ async fn take(
     let from = upload.state().offset;
     if offset.is_some_and(|offset| offset != from) {
         let detail = format!("the upload has {from} bytes; go on from there");
-        let mut answer = answer::problem(StatusCode::CONFLICT, "offset", &detail);
+        let mut answer = response::problem(StatusCode::CONFLICT, "offset", &detail);
         put(&mut answer, "upload-offset", &from.to_string());
         upload.rest().await.map_err(refused)?;
         return Err(Box::new(answer));
@@ -431,13 +431,13 @@ async fn take(
 /// 460 of the checksum extension.
 fn differs() -> Response {
     let detail = "the bytes do not have the checksum that was sent with them; none of them was taken";
-    let mut answer = answer::problem(StatusCode::BAD_REQUEST, "checksum", detail);
+    let mut answer = response::problem(StatusCode::BAD_REQUEST, "checksum", detail);
     *answer.status_mut() = StatusCode::from_u16(460).unwrap_or(StatusCode::BAD_REQUEST);
     answer
 }
 
 async fn finish(asked: &RequestContext<'_>, upload: ResumableUpload) -> Result<Response, Refusal> {
-    let mut answer = answer::empty(StatusCode::NO_CONTENT);
+    let mut answer = response::empty(StatusCode::NO_CONTENT);
     let size = upload
         .file()
         .attributes()
@@ -448,7 +448,7 @@ async fn finish(asked: &RequestContext<'_>, upload: ResumableUpload) -> Result<R
         let path = upload.state().path.clone();
         upload.publish().await.map_err(|error| asked.refusal(&error))?;
         put(&mut answer, "upload-offset", &size.to_string());
-        answer::set(&mut answer, header::CONTENT_LOCATION, &href(&path, false));
+        response::set(&mut answer, header::CONTENT_LOCATION, &href(&path, false));
     } else {
         let state = upload.rest().await.map_err(|error| asked.refusal(&error))?;
         stands(&mut answer, &state);

@@ -15,9 +15,9 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::change::stale;
 use super::{Refusal, RequestContext, bad_request, href};
-use crate::protocols::http::answer::{self, Response};
 use crate::protocols::http::connection::Connection;
 use crate::protocols::http::limits::{TRANSFER_BYTES, WRITES_BEHIND_MAX, WRITES_BEHIND_OF_ALL};
+use crate::protocols::http::response::{self, Response};
 use crate::protocols::http::{conditions, status};
 use crate::session::Session;
 use crate::vfs::{AttributeChange, Hash, OpenFile, OpenOptions, RunningHash, VfsError};
@@ -41,7 +41,7 @@ impl Stop {
     pub fn answer(&self, session: &Session) -> Response {
         match self {
             Self::Storage(error) => status::refusal(error, session),
-            Self::Body(status, word, detail) => answer::problem(*status, word, detail),
+            Self::Body(status, word, detail) => response::problem(*status, word, detail),
         }
     }
 }
@@ -71,7 +71,7 @@ pub(super) async fn put(
         ..OpenOptions::default()
     };
     let refused = |error| match error {
-        VfsError::Exists if only_new => Box::new(answer::problem(
+        VfsError::Exists if only_new => Box::new(response::problem(
             StatusCode::PRECONDITION_FAILED,
             "stale",
             "something has this name already",
@@ -94,11 +94,11 @@ pub(super) async fn put(
     } else {
         StatusCode::CREATED
     };
-    let mut answer = answer::empty(status);
+    let mut answer = response::empty(status);
     if let Some(attributes) = published {
-        answer::set(&mut answer, header::ETAG, &conditions::etag(&attributes));
+        response::set(&mut answer, header::ETAG, &conditions::etag(&attributes));
     }
-    answer::set(&mut answer, header::LOCATION, &href(asked.path(), false));
+    response::set(&mut answer, header::LOCATION, &href(asked.path(), false));
     Ok(answer)
 }
 

@@ -12,18 +12,18 @@ use zeroize::Zeroizing;
 
 use super::html::{Layout, plain, render};
 use super::{credentials, field, fields, other, said, sessions, sign_in, signed_in, to};
-use crate::auth::own::{fingerprint_of, may_change_own};
+use crate::auth::self_service::{fingerprint_of, may_change_own};
 use crate::auth::{NotChanged, SelfServiceError};
 use crate::catalog::{Account, OwnCredential};
 use crate::ids::Name;
-use crate::protocols::http::answer::Response;
+use crate::protocols::account_sessions::{Everywhere, OwnSession};
+use crate::protocols::http::account_api;
+use crate::protocols::http::auth::{self as proofs, Failed};
 use crate::protocols::http::connection::Connection;
-use crate::protocols::http::kept::SessionGuard;
-use crate::protocols::http::own;
-use crate::protocols::http::sign_in::{self as proofs, Failed};
-use crate::protocols::http::target::Query;
+use crate::protocols::http::response::Response;
+use crate::protocols::http::session_cache::SessionGuard;
+use crate::protocols::http::uri::Query;
 use crate::protocols::http::web_session::WebSession;
-use crate::protocols::own_sessions::{Everywhere, OwnSession};
 
 /// What is said after something was done, by the word in `?done=`.
 const DONE: [(&str, &str); 5] = [
@@ -135,7 +135,7 @@ impl<'a> Own<'a> {
 
     /// The page with why something was not changed.
     pub(super) async fn refused(&self, refused: &SelfServiceError, sent: &Query) -> Response {
-        let (status, _) = own::status(refused);
+        let (status, _) = account_api::status(refused);
         self.page(status, Notice::Error(&format!("{refused}.")), sent).await
     }
 }

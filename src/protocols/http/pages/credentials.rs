@@ -11,10 +11,10 @@ use super::{field, to};
 use crate::auth::{NewKey, SelfServiceError};
 use crate::catalog::{AuthorizedKey, TokenRights};
 use crate::clock::UnixMillis;
-use crate::protocols::http::answer::Response;
+use crate::protocols::http::account_api::new_token;
 use crate::protocols::http::connection::Connection;
-use crate::protocols::http::own::new_token;
-use crate::protocols::http::target::Query;
+use crate::protocols::http::response::Response;
+use crate::protocols::http::uri::Query;
 
 const MILLIS_OF_DAY: i64 = 24 * 3600 * 1000;
 

@@ -7,8 +7,8 @@ use http::{StatusCode, header};
 
 use super::assets;
 use crate::ids::Name;
-use crate::protocols::http::answer::{self, Response};
 use crate::protocols::http::connection::Connection;
+use crate::protocols::http::response::{self, Response};
 
 /// What a page of ours may do: nothing but what its own scripts and styles do with this server.
 pub const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; \
@@ -64,17 +64,17 @@ pub(super) fn render(page: &impl Template, status: StatusCode) -> Response {
         Ok(html) => html,
         Err(error) => {
             tracing::error!(%error, "failed to render a page");
-            return answer::empty(StatusCode::INTERNAL_SERVER_ERROR);
+            return response::empty(StatusCode::INTERNAL_SERVER_ERROR);
         }
     };
-    let mut answer = answer::with(status, answer::whole(html));
-    answer::set(&mut answer, header::CONTENT_TYPE, "text/html; charset=utf-8");
-    answer::set(&mut answer, header::CACHE_CONTROL, "no-store");
-    answer::set(&mut answer, header::CONTENT_SECURITY_POLICY, POLICY);
+    let mut answer = response::with(status, response::whole(html));
+    response::set(&mut answer, header::CONTENT_TYPE, "text/html; charset=utf-8");
+    response::set(&mut answer, header::CACHE_CONTROL, "no-store");
+    response::set(&mut answer, header::CONTENT_SECURITY_POLICY, POLICY);
     // Not `no-referrer`: then forms would not say where they come from.
-    answer::set(&mut answer, header::REFERRER_POLICY, "same-origin");
+    response::set(&mut answer, header::REFERRER_POLICY, "same-origin");
     let resource = http::HeaderName::from_static("cross-origin-resource-policy");
-    answer::set(&mut answer, resource, "same-origin");
+    response::set(&mut answer, resource, "same-origin");
     answer
 }
 

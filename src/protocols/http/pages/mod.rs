@@ -17,8 +17,8 @@ mod account;
 mod assets;
 mod credentials;
 mod folder;
-mod gather;
 pub mod html;
+mod listing;
 mod sessions;
 mod sign_in;
 
@@ -30,12 +30,12 @@ use http::{Method, Request, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 
-use super::answer::{self, Response};
+use super::auth::{NoSession, other_account};
 use super::connection::Connection;
-use super::kept::SessionGuard;
 use super::limits::FORM_BYTES_MAX;
-use super::sign_in::{NoSession, other_account};
-use super::target::Query;
+use super::response::{self, Response};
+use super::session_cache::SessionGuard;
+use super::uri::Query;
 use super::web_session::{self, WebSession};
 use crate::ids::Name;
 use html::{Layout, plain, render};
@@ -79,7 +79,7 @@ pub async fn answer(connection: &Arc<Connection>, request: Request<Incoming>) ->
         _ => "GET, HEAD",
     };
     if !allowed.split(", ").any(|method| method == head.method.as_str()) {
-        return answer::not_allowed(allowed);
+        return response::not_allowed(allowed);
     }
     if !looks && !web_session::is_ours(connection, &head) {
         let text = "A change must be asked for by a page of this server; this one was not.";
@@ -112,19 +112,19 @@ pub async fn answer(connection: &Arc<Connection>, request: Request<Incoming>) ->
     if connection.is_secure() {
         // Browsers complain of it where it comes by plain HTTP.
         let opener = http::HeaderName::from_static("cross-origin-opener-policy");
-        answer::set(&mut answer, opener, "same-origin");
+        response::set(&mut answer, opener, "same-origin");
     }
     match head.method {
-        Method::HEAD => answer.map(|_| answer::nothing()),
+        Method::HEAD => answer.map(|_| response::nothing()),
         _ => answer,
     }
 }
 
 /// To another page, by GET (303).
 fn to(place: &str) -> Response {
-    let mut answer = answer::empty(StatusCode::SEE_OTHER);
-    answer::set(&mut answer, header::LOCATION, place);
-    answer::set(&mut answer, header::CACHE_CONTROL, "no-store");
+    let mut answer = response::empty(StatusCode::SEE_OTHER);
+    response::set(&mut answer, header::LOCATION, place);
+    response::set(&mut answer, header::CACHE_CONTROL, "no-store");
     answer
 }
 

@@ -9,11 +9,11 @@ use hyper::body::Incoming;
 use super::account::Own;
 use super::{field, said, to};
 use crate::ids::SessionId;
-use crate::protocols::http::answer::Response;
+use crate::protocols::account_sessions::Everywhere;
+use crate::protocols::http::account_api::end_session;
 use crate::protocols::http::connection::Connection;
 use crate::protocols::http::limits::SESSIONS_SHOWN_MAX;
-use crate::protocols::http::own::end_session;
-use crate::protocols::own_sessions::Everywhere;
+use crate::protocols::http::response::Response;
 
 /// Lists the account's sessions on all nodes. A browser session appears once, however many nodes it uses.
 pub(super) async fn list(own: &Own<'_>) -> Everywhere {

@@ -11,10 +11,10 @@ use zeroize::Zeroizing;
 use super::html::{Layout, plain, render};
 use super::{field, fields, said, to};
 use crate::auth::NotChanged;
-use crate::protocols::http::answer::Response;
+use crate::protocols::http::auth::{self, Failed, Proved};
 use crate::protocols::http::connection::Connection;
-use crate::protocols::http::sign_in::{self, Failed, Proved};
-use crate::protocols::http::target::Query;
+use crate::protocols::http::response::Response;
+use crate::protocols::http::uri::Query;
 use crate::protocols::http::web_session;
 use crate::session::Principal;
 
@@ -97,7 +97,7 @@ pub(super) async fn post(connection: &Connection, body: Incoming) -> Response {
             form.says = "The new password was not written twice alike.";
             return form.answer(connection, StatusCode::UNPROCESSABLE_ENTITY);
         }
-        match sign_in::change_password(connection, &name, password, new).await {
+        match auth::change_password(connection, &name, password, new).await {
             Ok(principal) => Ok((principal, "password")),
             Err(NotChanged::Rules(complaints)) => {
                 let text = format!("The new password {}.", complaints.join("; it "));
@@ -115,7 +115,7 @@ pub(super) async fn post(connection: &Connection, body: Incoming) -> Response {
             }
         }
     } else {
-        match sign_in::prove(connection, &name, &password).await {
+        match auth::prove(connection, &name, &password).await {
             Ok(Proved::Enough(principal, method)) => Ok((principal, method)),
             Ok(Proved::MustChange(reason)) => {
                 let text = format!("Before you go on, choose a new password: {reason}.");
@@ -137,7 +137,7 @@ pub(super) async fn post(connection: &Connection, body: Incoming) -> Response {
             form.answer(connection, StatusCode::TOO_MANY_REQUESTS)
         }
         Err(Failed::Because(reason)) => {
-            sign_in::refused(connection, &name, reason);
+            auth::refused(connection, &name, reason);
             form.says = WRONG;
             form.answer(connection, StatusCode::UNAUTHORIZED)
         }

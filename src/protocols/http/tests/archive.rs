@@ -5,7 +5,7 @@ use std::os::unix::ffi::OsStrExt;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::world::{Answer, TREE, World, basic, unchunked};
+use super::fixture::{Answer, TREE, World, basic, unchunked};
 use crate::catalog::pattern::{Scope, Syntax};
 use crate::catalog::{Account, Grant, GrantScope, Operation, Operations, Pattern, Restrictions};
 use crate::path::VirtualPath;
@@ -124,7 +124,7 @@ async fn picked_rows_come_as_the_page_sends_them() {
     for row in 0..500 {
         let name = [format!("{row:03} ").into_bytes(), b"\xff".repeat(200)].concat();
         write(&world, &[b"in/", &*name].concat(), format!("{row}").as_bytes());
-        let path = super::super::target::encode(&[b"/in/", &*name].concat());
+        let path = super::super::uri::encode(&[b"/in/", &*name].concat());
         form.push(format!(
             "href={}",
             format!("{TREE}{path}").replace('%', "%25").replace('/', "%2F")

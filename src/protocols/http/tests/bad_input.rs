@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+use super::fixture::{TREE, World, basic};
 use super::uploads::staged;
-use super::world::{TREE, World, basic};
-use crate::units::ByteSize;
-use crate::units::TimeSpan;
+use crate::units::{ByteSize, TimeSpan};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_path_that_leads_out_is_refused_in_every_encoding() {

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use tokio::io::AsyncWriteExt;
 
+use super::fixture::{Answer, TREE, World, basic};
 use super::uploads::staged;
-use super::world::{Answer, TREE, World, basic};
 use crate::catalog::{Grant, GrantScope, Operation, Operations};
 use crate::path::VirtualPath;
 

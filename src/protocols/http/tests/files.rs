@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+use super::fixture::{TREE, World, basic};
 use super::uploads::staged;
-use super::world::{TREE, World, basic};
 use crate::catalog::{Grant, GrantScope, Operation, Operations};
 use crate::path::VirtualPath;
 use crate::protocols::http::limits::AT_ONCE_BYTES;

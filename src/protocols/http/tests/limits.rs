@@ -11,8 +11,8 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
+use super::fixture::{TREE, World, basic};
 use super::uploads::{begun, staged};
-use super::world::{TREE, World, basic};
 use crate::catalog::{Grant, GrantScope, Mount, Operation, Operations};
 use crate::ids::Name;
 use crate::path::VirtualPath;

@@ -1,17 +1,17 @@
 //! A node with one HTTP service, asked over real connections.
 
+mod account_api;
 mod archive;
-mod at_once;
 mod bad_input;
+mod concurrent;
 mod copies;
 mod files;
+mod fixture;
 mod limits;
-mod mixed_proofs;
+mod mixed_credentials;
 mod other_account;
-mod own;
 mod pages;
 mod uploads;
 mod webdav;
 mod webdav_clients;
 mod webdav_locks;
-mod world;

@@ -1,7 +1,7 @@
 //! Pages of one account, after another has signed in with the same browser.
 
+use super::fixture::World;
 use super::pages::{OURS, cookie_of, form, get};
-use super::world::World;
 
 const SAYS: &str = "`b\u{f6}b` has signed in with this browser since this page was opened";
 

@@ -1,13 +1,11 @@
 //! Web sessions and pages, asked as a browser asks and as one who forges does.
 
-use crate::auth;
+use super::fixture::{Answer, TREE, World};
 use crate::catalog::{Account, Grant, GrantScope, Operation, Operations};
 use crate::path::VirtualPath;
 use crate::protocols::http::limits::SEARCHED_FOLDERS_MAX;
 use crate::protocols::http::pages::html::POLICY;
 use crate::units::TimeSpan;
-
-use super::world::{Answer, TREE, World};
 
 pub(super) const OURS: (&str, &str) = ("Sec-Fetch-Site", "same-origin");
 
@@ -122,7 +120,7 @@ async fn a_cookie_ends_with_whatever_it_stood_on() {
     type Change = fn(&mut Account);
     let changes: [(&str, Change); 5] = [
         ("the password", |alice| {
-            alice.password = Some(auth::hash_password("other").unwrap())
+            alice.password = Some(crate::auth::hash_password("other").unwrap())
         }),
         ("no password", |alice| alice.password = None),
         ("must change it", |alice| alice.password_state.must_change = true),

@@ -5,7 +5,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use tokio::io::AsyncWriteExt;
 
-use super::world::{Answer, World, basic};
+use super::fixture::{Answer, World, basic};
 use crate::units::ByteSize;
 
 const UPLOADS: &str = "/api/files/v1/uploads";

@@ -5,7 +5,7 @@
 
 use base64::Engine;
 
-use super::world::World;
+use super::fixture::World;
 
 /// A request and what must come of it. `{lock}` stands for the token of the lock that was taken last.
 struct Step {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::io::AsyncWriteExt;
 
-use super::world::{World, basic};
+use super::fixture::{World, basic};
 use crate::catalog::{Grant, GrantScope, Operation, Operations};
 use crate::path::VirtualPath;
 use crate::protocols::http::limits::LOCKS_TOLD_MAX;

@@ -6,7 +6,7 @@ use super::{Failed, Here, about};
 use crate::catalog::Operation;
 use crate::path::VirtualPath;
 use crate::protocols::scp::Context;
-use crate::protocols::scp::words::Word;
+use crate::protocols::scp::shell_words::Word;
 use crate::protocols::tree::{Failure, Walker};
 use crate::vfs::{AttributeChange, FileType, VfsError};
 

@@ -6,7 +6,7 @@ use std::str;
 
 use super::mode::ModeChange;
 use crate::protocols::scp::command::{self, OFFERED, Program, Refused};
-use crate::protocols::scp::words::{self, Word};
+use crate::protocols::scp::shell_words::{self, Word};
 
 /// Stands alone on a line before what a copy says.
 pub const BEGIN: &[u8] = b"WinSCP: this is begin-of-file";
@@ -125,7 +125,7 @@ impl Ask {
         if matches!(command, b"echo \"$?\"" | b"echo \"$status\"") {
             return Ok(Self::Status);
         }
-        let words = words::split(command).map_err(|unreadable| Refused {
+        let words = shell_words::split(command).map_err(|unreadable| Refused {
             status: 2,
             text: format!("{unreadable}; {OFFERED}"),
         })?;

@@ -6,7 +6,7 @@ use super::{Failed, Here, about};
 use crate::path::VirtualPath;
 use crate::protocols::scp::Context;
 use crate::protocols::scp::limits::ENTRIES_PER_BATCH;
-use crate::protocols::scp::words::Word;
+use crate::protocols::scp::shell_words::Word;
 use crate::vfs::{Attributes, Entry, FileType, Listing, VfsError, dated_line};
 
 /// What is still to be shown.

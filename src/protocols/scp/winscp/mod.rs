@@ -14,7 +14,7 @@ use self::line::{Ask, BEGIN, END, Line, MARK};
 use super::command::{OFFERED, Refused};
 use super::input::Input;
 use super::limits::MARKED_BYTES_MAX;
-use super::words::{Unreadable, Word};
+use super::shell_words::{Unreadable, Word};
 use super::{Channel, Context, FAILED, Stop, glob, run_one, status, wire};
 use crate::path::VirtualPath;
 use crate::vfs::{FileType, VfsError, put_name};

@@ -1,6 +1,6 @@
 //! OpenSSH's own client against a service on a free port: what users see.
 
-mod far;
+mod high_latency;
 mod scp;
 
 use std::path::Path;
@@ -19,7 +19,7 @@ use tokio::net::TcpStream;
 use tokio::process::Command;
 
 use super::*;
-use crate::auth::{self, Authenticator, HostIdentity};
+use crate::auth::{Authenticator, HostIdentity};
 use crate::catalog::testing::object;
 use crate::catalog::{Account, AuthorizedKey, Durability, Mount, Storage, View, ViewSource};
 use crate::clock::{Clock, UnixMillis};
@@ -77,7 +77,7 @@ impl World {
     /// The same with something else about the service.
     fn with(change: impl FnOnce(&mut SshService)) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let (public, private) = auth::generate_host_key("ssh-ed25519").unwrap();
+        let (public, private) = crate::auth::generate_host_key("ssh-ed25519").unwrap();
         let key = folder.path().join("key");
         std::fs::write(&key, private.as_bytes()).unwrap();
         std::fs::set_permissions(&key, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
@@ -104,10 +104,10 @@ impl World {
             let full = full.clone();
             move || full.load(Ordering::SeqCst)
         };
-        let (_, host_key) = auth::generate_host_key("ssh-ed25519").unwrap();
+        let (_, host_key) = crate::auth::generate_host_key("ssh-ed25519").unwrap();
         let host_keys = Arc::new(vec![Arc::new(HostIdentity::parse(&host_key, None).unwrap())]);
         let (registry, journal, clock) = (Arc::new(Registry::default()), Journal::default(), Clock::system());
-        let held = crate::protocols::held::testing::InMemory::new(clock.clone());
+        let held = crate::protocols::locks::testing::InMemory::new(clock.clone());
         let node = ServiceContext {
             name: "node-1".to_owned(),
             views: views.clone(),
@@ -119,7 +119,7 @@ impl World {
             secret: Arc::new(|_| Some(zeroize::Zeroizing::new([7; 32]))),
             locks: held.clone(),
             ended: held,
-            own_sessions: Arc::new(crate::protocols::own_sessions::testing::OfOneNode(registry.clone())),
+            own_sessions: Arc::new(crate::protocols::account_sessions::testing::OfOneNode(registry.clone())),
         };
         let mut service = SshService::new(name("sftp"), node, Arc::default(), Arc::new(move || host_keys.clone()));
         change(Arc::get_mut(&mut service).unwrap());
@@ -221,7 +221,7 @@ async fn a_file_comes_back_as_it_went_and_its_folder_shows_it() {
 async fn an_unknown_user_and_a_foreign_key_are_refused_alike() {
     let world = World::new();
     let unknown = text(&world.batch("bob", "ls\n").await);
-    let (_, foreign) = auth::generate_host_key("ssh-ed25519").unwrap();
+    let (_, foreign) = crate::auth::generate_host_key("ssh-ed25519").unwrap();
     std::fs::write(world.path().join("key"), foreign.as_bytes()).unwrap();
     let foreign = text(&world.batch("alice", "ls\n").await);
     assert!(unknown.contains("Permission denied"), "{unknown}");

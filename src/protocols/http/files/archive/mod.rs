@@ -23,12 +23,12 @@ use super::read::{chunks, disposition};
 use super::{PREFIX, Refusal, TREE, bad_request, bad_target};
 use crate::catalog::Operation;
 use crate::path::VirtualPath;
-use crate::protocols::http::answer::{self, Response};
 use crate::protocols::http::connection::Connection;
-use crate::protocols::http::kept::SessionGuard;
 use crate::protocols::http::limits::{ARCHIVE_FORM_BYTES_MAX, ARCHIVE_PATHS_MAX, ARCHIVES_MAX, TRANSFER_BYTES};
+use crate::protocols::http::response::{self, Response};
+use crate::protocols::http::session_cache::SessionGuard;
 use crate::protocols::http::status;
-use crate::protocols::http::target::{Query, Target, encode};
+use crate::protocols::http::uri::{Query, Target, encode};
 use crate::vfs::{FileType, OpenOptions, Vfs, VfsError};
 use format::{Archive, Part};
 use plan::Item;
@@ -46,13 +46,13 @@ pub(super) async fn answer(
     body: &mut Incoming,
 ) -> Result<Response, Refusal> {
     if !matches!(head.method, Method::GET | Method::HEAD | Method::POST) {
-        return Err(Box::new(answer::not_allowed(ALLOWED)));
+        return Err(Box::new(response::not_allowed(ALLOWED)));
     }
     // Before the form is read: it is held until all of it has come.
     let Some(turn) = live.archive() else {
         let detail = format!("{ARCHIVES_MAX} archives are on their way already; wait for the end of one");
-        let mut answer = answer::problem(StatusCode::TOO_MANY_REQUESTS, "too-many-archives", &detail);
-        answer::set(&mut answer, header::RETRY_AFTER, "5");
+        let mut answer = response::problem(StatusCode::TOO_MANY_REQUESTS, "too-many-archives", &detail);
+        response::set(&mut answer, header::RETRY_AFTER, "5");
         return Err(Box::new(answer));
     };
     let tops = match head.method {
@@ -67,7 +67,7 @@ pub(super) async fn answer(
     };
     let items = items.map_err(|(path, error)| Box::new(status::refusal_of(&path, &error, live.session())))?;
     let body = match head.method {
-        Method::HEAD => answer::nothing(),
+        Method::HEAD => response::nothing(),
         _ => {
             let writing = Writing {
                 vfs: vfs.clone(),
@@ -80,10 +80,10 @@ pub(super) async fn answer(
             StreamBody::new(writing.stream().map(|bytes| bytes.map(Frame::data))).boxed_unsync()
         }
     };
-    let mut answer = answer::with(StatusCode::OK, body);
-    answer::set(&mut answer, header::CONTENT_TYPE, "application/zip");
-    answer::set(&mut answer, header::CONTENT_DISPOSITION, &disposition(&name));
-    answer::set(&mut answer, header::CACHE_CONTROL, "no-store");
+    let mut answer = response::with(StatusCode::OK, body);
+    response::set(&mut answer, header::CONTENT_TYPE, "application/zip");
+    response::set(&mut answer, header::CONTENT_DISPOSITION, &disposition(&name));
+    response::set(&mut answer, header::CACHE_CONTROL, "no-store");
     Ok(answer)
 }
 

@@ -7,7 +7,7 @@ use aws_lc_rs::digest;
 use http::{StatusCode, header};
 
 use super::html::POLICY;
-use crate::protocols::http::answer::{self, Response};
+use crate::protocols::http::response::{self, Response};
 use crate::x509::hex;
 
 const PREFIX: &str = "/assets/";
@@ -54,18 +54,18 @@ pub fn answer(path: &str) -> Option<Response> {
     let (mark, name) = path.strip_prefix(PREFIX)?.split_once('/')?;
     let Some((_, content_type, content)) = ALL.iter().find(|(of, _, _)| *of == name) else {
         let detail = "there is no such script or style";
-        return Some(answer::problem(StatusCode::NOT_FOUND, "not-found", detail));
+        return Some(response::problem(StatusCode::NOT_FOUND, "not-found", detail));
     };
-    let mut answer = answer::with(StatusCode::OK, answer::whole(*content));
-    answer::set(&mut answer, header::CONTENT_TYPE, content_type);
-    answer::set(&mut answer, header::CONTENT_SECURITY_POLICY, POLICY);
+    let mut answer = response::with(StatusCode::OK, response::whole(*content));
+    response::set(&mut answer, header::CONTENT_TYPE, content_type);
+    response::set(&mut answer, header::CONTENT_SECURITY_POLICY, POLICY);
     // Another mark is that of a node with another version: what is here does for the moment.
     let kept = if *mark == **MARK {
         "public, max-age=31536000, immutable"
     } else {
         "no-store"
     };
-    answer::set(&mut answer, header::CACHE_CONTROL, kept);
+    response::set(&mut answer, header::CACHE_CONTROL, kept);
     Some(answer)
 }
 

@@ -1,0 +1,11 @@
+//! Proposes, plans, compares, reverts and watches changes to the catalog.
+
+pub mod diff;
+pub mod enforced;
+pub mod history;
+pub mod merge;
+pub mod plan;
+pub mod propose;
+pub mod retry;
+pub mod rollback;
+pub mod watch;

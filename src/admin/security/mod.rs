@@ -1,0 +1,5 @@
+//! Authenticates and authorizes callers of the admin API.
+
+pub mod authn;
+pub mod route_authz;
+pub mod token_throttle;

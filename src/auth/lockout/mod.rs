@@ -1,0 +1,5 @@
+//! Slows down and bans clients after failed logins.
+
+pub mod backoff;
+pub mod bans;
+pub mod throttle;

@@ -1,0 +1,296 @@
+//! The number and the name of each event, as journals out there have them: who reads those is told the same by every
+//! release.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+
+use super::json::render;
+use super::*;
+
+fn operation(verb: FileVerb) -> Event {
+    Event::FileOperation(FileOperation {
+        verb,
+        account: name(),
+        peer: peer(),
+        protocol: "sftp",
+        session: SessionId(1),
+        path: VirtualPath::root(),
+        target: None,
+        bytes: 0,
+        duration_us: 0,
+        outcome: EventOutcome::Denied(text()),
+    })
+}
+
+fn name() -> Name {
+    Name::parse("x").unwrap()
+}
+
+fn peer() -> SocketAddr {
+    SocketAddr::from(([192, 0, 2, 7], 50_000))
+}
+
+/// Longer than the limit, which falls inside a multi-byte character.
+fn text() -> String {
+    format!("\"\n}}{}", "é".repeat(limits::TEXT_BYTES_MAX))
+}
+
+fn request() -> AdminRequest {
+    AdminRequest {
+        actor: text(),
+        from: text(),
+        outcome: EventOutcome::Error(text()),
+    }
+}
+
+/// Of sessions, connections and files.
+fn of_clients() -> Vec<(u32, &'static str, Event)> {
+    let (account, service, session) = (name(), name(), SessionId(1));
+    let (protocol, method) = ("sftp", "key");
+    let login = Event::LoginAccepted {
+        account: account.clone(),
+        peer: peer(),
+        service: service.clone(),
+        protocol,
+        method,
+        session,
+    };
+    let refused = Event::LoginFailed {
+        account: text(),
+        peer: peer(),
+        service: service.clone(),
+        protocol,
+        method,
+        reason: text(),
+    };
+    let ended = Event::SessionEnded {
+        account,
+        peer: peer(),
+        protocol,
+        session,
+        reason: text(),
+        bytes_in: 0,
+        bytes_out: 0,
+    };
+    let connection = Event::ConnectionRefused {
+        peer: peer(),
+        service: service.clone(),
+        reason: text(),
+    };
+    let banned = Event::ConnectionBanned {
+        peer: peer(),
+        service,
+        reason: text(),
+    };
+    vec![
+        (10, "login-accepted", login),
+        (11, "login-failed", refused),
+        (12, "session-ended", ended),
+        (13, "connection-refused", connection),
+        (14, "connection-banned", banned),
+        (20, "file-uploaded", operation(FileVerb::Uploaded)),
+        (21, "file-downloaded", operation(FileVerb::Downloaded)),
+        (22, "folder-listed", operation(FileVerb::Listed)),
+        (23, "renamed", operation(FileVerb::Renamed)),
+        (24, "file-deleted", operation(FileVerb::Deleted)),
+        (25, "folder-created", operation(FileVerb::FolderCreated)),
+        (26, "folder-removed", operation(FileVerb::FolderRemoved)),
+        (27, "attributes-set", operation(FileVerb::AttributesSet)),
+        (28, "linked", operation(FileVerb::Linked)),
+        (29, "upload-aborted", operation(FileVerb::UploadAborted)),
+        (30, "file-open-failed", operation(FileVerb::OpenFailed)),
+        (31, "upload-continued", operation(FileVerb::UploadContinued)),
+        (32, "download-aborted", operation(FileVerb::DownloadAborted)),
+        (33, "file-hashed", operation(FileVerb::Hashed)),
+    ]
+}
+
+/// Of what was asked for by administrators and accounts.
+fn of_changes() -> Vec<(u32, &'static str, Event)> {
+    let changed = Event::CatalogChanged {
+        actor: text(),
+        from: text(),
+        protocol: "admin",
+        revision: 1,
+        objects: Vec::new(),
+    };
+    let refused = Event::ChangeRejected {
+        actor: text(),
+        from: text(),
+        protocol: "admin",
+        reason: text(),
+    };
+    let token = Event::JoinTokenIssued {
+        request: request(),
+        valid_seconds: 1,
+    };
+    let removed = Event::NodeRemoved {
+        request: request(),
+        target: text(),
+    };
+    let moved = Event::LeadershipMoved {
+        request: request(),
+        target: text(),
+    };
+    let closed = Event::SessionCloseRequested {
+        request: request(),
+        session: SessionId(1),
+        target: None,
+    };
+    let own = Event::CredentialChanged {
+        account: name(),
+        peer: peer(),
+        protocol: "https",
+        change: "key-added",
+        subject: text(),
+        revision: 1,
+    };
+    let unknown = Event::ChangeOutcomeUnknown {
+        actor: text(),
+        from: text(),
+        protocol: "https",
+        reason: text(),
+    };
+    vec![
+        (40, "catalog-changed", changed),
+        (41, "change-rejected", refused),
+        (42, "join-token-issued", token),
+        (43, "node-removed", removed),
+        (44, "leadership-moved", moved),
+        (45, "session-close-requested", closed),
+        (46, "credential-changed", own),
+        (47, "change-outcome-unknown", unknown),
+    ]
+}
+
+/// Of what a node does and sees by itself.
+fn of_nodes() -> Vec<(u32, &'static str, Event)> {
+    let (service, address) = (name(), peer());
+    let opened = Event::ServiceOpened {
+        service: service.clone(),
+        address,
+    };
+    let closed = Event::ServiceClosed {
+        service: service.clone(),
+        address,
+        reason: text(),
+    };
+    let failed = Event::ServiceFailed {
+        service,
+        address,
+        reason: text(),
+    };
+    let ban = Event::BanStarted {
+        ban: name(),
+        target: text(),
+        reason: text(),
+        until: None,
+        automatic: true,
+    };
+    let lifted = Event::BanEnded {
+        ban: name(),
+        target: text(),
+        reason: "x",
+    };
+    let expiring = Event::CertificateExpiring {
+        what: "certificate",
+        name: name(),
+        subject: text(),
+        not_after: UnixMillis(0),
+        days: 1,
+    };
+    let fetch = Event::RevocationFetchFailed {
+        authority: name(),
+        url: text(),
+        reason: text(),
+    };
+    let unhealthy = Event::StorageUnhealthy {
+        storage: name(),
+        reason: text(),
+    };
+    let (target, target_id) = (text(), 1);
+    let admitted = Event::NodeAdmitted {
+        target: target.clone(),
+        target_id,
+        address,
+    };
+    let promoted = Event::NodePromoted {
+        target: target.clone(),
+        target_id,
+    };
+    let leader = Event::LeaderChanged {
+        leader: text(),
+        term: 1,
+    };
+    let join = Event::JoinRefused {
+        name: text(),
+        peer: peer(),
+        reason: text(),
+    };
+    vec![
+        (1, "node-started", Event::NodeStarted { version: "x" }),
+        (2, "node-stopped", Event::NodeStopped { reason: text() }),
+        (50, "service-opened", opened),
+        (51, "service-closed", closed),
+        (52, "service-failed", failed),
+        (55, "ban-started", ban),
+        (56, "ban-ended", lifted),
+        (57, "certificate-expiring", expiring),
+        (58, "revocation-fetch-failed", fetch),
+        (60, "storage-unhealthy", unhealthy),
+        (61, "storage-recovered", Event::StorageRecovered { storage: name() }),
+        (70, "node-admitted", admitted),
+        (71, "node-promoted", promoted),
+        (72, "node-left", Event::NodeLeft { target, target_id }),
+        (73, "leader-changed", leader),
+        (74, "quorum-lost", Event::QuorumLost),
+        (75, "quorum-regained", Event::QuorumRegained { millis: 1 }),
+        (76, "join-refused", join),
+    ]
+}
+
+/// Returns the event numbers assigned in the source: `Self::QuorumLost => 74,` and `Uploaded = 20,`.
+fn given() -> BTreeSet<u32> {
+    let number = |line: &str| line.strip_suffix(',')?.rsplit_once(' ')?.1.parse().ok();
+    include_str!("mod.rs").lines().filter_map(number).collect()
+}
+
+#[test]
+fn every_event_is_one_line_with_the_envelope_first_and_bounded_text() {
+    for (number, name, event) in [of_clients(), of_changes(), of_nodes()].concat() {
+        let line = String::from_utf8(render("n1", "now", &event).unwrap()).unwrap();
+        let envelope = format!(r#"{{"time":"now","node":"n1","number":{number},"event":"{name}""#);
+        assert!(line.starts_with(&envelope) && !line.contains('\n'), "{line}");
+        let fields: serde_json::Map<String, Value> = serde_json::from_str(&line).unwrap();
+        for (key, value) in &fields {
+            assert_eq!(line.matches(&format!("\"{key}\":")).count(), 1, "{name}: {key}");
+            assert!(
+                value.as_str().map_or(0, str::len) <= limits::TEXT_BYTES_MAX,
+                "{name}: {key}"
+            );
+        }
+    }
+}
+
+#[test]
+fn an_event_keeps_its_number_and_its_name_in_every_release() {
+    let all = [of_clients(), of_changes(), of_nodes()].concat();
+    for (number, name, event) in &all {
+        let line = render("n1", "now", event).unwrap();
+        let line: Value = serde_json::from_slice(&line).unwrap();
+        assert_eq!((&line["number"], &line["event"]), (&json!(number), &json!(name)));
+    }
+    let kept: BTreeSet<u32> = all.iter().map(|(number, ..)| *number).collect();
+    assert_eq!(kept.len(), all.len(), "a number has one meaning");
+    assert_eq!(kept, given(), "a new event has its row here");
+}
+
+#[test]
+fn what_somebody_has_changed_or_asked_for_is_told_with_its_protocol() {
+    for (number, name, event) in of_changes() {
+        let line: Value = serde_json::from_slice(&render("n1", "now", &event).unwrap()).unwrap();
+        let by_account = matches!(number, 46 | 47);
+        assert_eq!(line["protocol"], if by_account { "https" } else { "admin" }, "{name}");
+    }
+}

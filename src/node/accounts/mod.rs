@@ -1,0 +1,8 @@
+//! Account state that all nodes share: bans, locks, sessions, self-service changes and last use.
+
+pub(super) mod account_sessions;
+pub(super) mod bans;
+pub(super) mod last_used;
+pub(super) mod lock_service;
+pub(super) mod self_service;
+pub(super) mod session_slots;

@@ -1,0 +1,9 @@
+//! The admin API.
+
+mod api;
+mod changes;
+pub(super) mod events;
+mod history;
+mod openapi;
+mod port;
+mod roles;

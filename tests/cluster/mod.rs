@@ -1,0 +1,11 @@
+//! Cluster lifecycle, failures, live reconfiguration, secrets and observability.
+
+mod bootstrap;
+mod cluster_events;
+mod disk;
+mod live_reconfig;
+mod node_key;
+mod observability;
+mod paused_nodes;
+pub(super) mod secrets;
+mod services;

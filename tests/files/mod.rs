@@ -1,0 +1,5 @@
+//! Folders, uploads and storage behavior.
+
+mod case;
+mod folders;
+mod uploads;

@@ -1,0 +1,10 @@
+//! SSH, SFTP and SCP.
+
+mod bad_packets;
+mod clients;
+mod extensions;
+mod handshake;
+pub(super) mod other_clients;
+pub(super) mod scp;
+mod scp_records;
+mod settings;

@@ -1,0 +1,5 @@
+//! TLS certificates, authorities and revocation lists.
+
+pub(super) mod cert_expiry;
+mod cert_rotation;
+pub(super) mod live_changes;
