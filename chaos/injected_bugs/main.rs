@@ -5,7 +5,7 @@
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> std::process::ExitCode {
-    match argosy::injected_bugs::named() {
+    match argosy_model::injected_bugs::named() {
         Ok(_) => argosy::cli::run(std::env::args_os()),
         Err(reason) => {
             eprintln!("{reason}");

@@ -10,12 +10,11 @@ use std::time::Duration;
 use argosy_cluster::{
     Cluster, ClusterStatus, Committed, NodeError, NodeId, PeerError, ProposeError, ReadError, RequestId, Row, RowsAsk,
 };
+use argosy_model::catalog::{Catalog, Command, Outcome, View};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use zeroize::Zeroizing;
-
-use crate::catalog::{Catalog, Command, Outcome, View};
 
 /// The cluster as the admin API sees it; each method is the one of the same name in [`Cluster`].
 #[expect(missing_docs, reason = "documented where they are implemented")]

@@ -2,16 +2,16 @@
 //!
 //! Hashing passwords, making key pairs and judging public keys is left to `auth`, so that what is taken here is what lets in there.
 
+use argosy_auth::keys::GenerateKeyError;
+use argosy_auth::password::RandomError;
 use base64::Engine as _;
 use russh::keys::ssh_key::{self, LineEnding};
 use russh::keys::{HashAlg, PrivateKey, PublicKey};
 use zeroize::Zeroizing;
 
 use super::limits;
-use crate::auth::keys::GenerateKeyError;
-use crate::auth::password::RandomError;
-pub use crate::auth::password::random;
-use crate::catalog::PasswordHash;
+pub use argosy_auth::password::random;
+use argosy_model::catalog::PasswordHash;
 
 /// A private key that cannot be a host key. The message follows a field name.
 #[derive(Debug, thiserror::Error)]
@@ -28,7 +28,7 @@ pub enum HostKeyImportError {
     #[error("cannot be written as an OpenSSH key")]
     Encode,
     #[error(transparent)]
-    Key(#[from] crate::auth::keys::SshKeyError),
+    Key(#[from] argosy_auth::keys::SshKeyError),
 }
 
 /// An unacceptable imported password hash. The message follows a field name.
@@ -105,7 +105,7 @@ pub fn generate_host_key(algorithm: HostKeyAlgorithm) -> Result<KeyPair, Generat
         HostKeyAlgorithm::EcdsaNistP384 => "ecdsa-sha2-nistp384",
         HostKeyAlgorithm::EcdsaNistP521 => "ecdsa-sha2-nistp521",
     };
-    let (public, private) = crate::auth::generate_host_key(algorithm)?;
+    let (public, private) = argosy_auth::generate_host_key(algorithm)?;
     Ok(KeyPair {
         algorithm: algorithm.to_owned(),
         public,
@@ -137,7 +137,7 @@ fn key_pair(key: &PrivateKey) -> Result<KeyPair, HostKeyImportError> {
     let public = PublicKey::new(key.public_key().key_data().clone(), "");
     let public = public.to_openssh().map_err(failed)?;
     // The same rule as for accounts' keys: nothing weak.
-    let (public, _) = crate::auth::parse_public_key(&public)?;
+    let (public, _) = argosy_auth::parse_public_key(&public)?;
     let mut plain = key.clone();
     plain.set_comment("");
     let private = plain.to_openssh(LineEnding::LF).map_err(failed)?;

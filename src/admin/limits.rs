@@ -1,10 +1,10 @@
 //! Every bound of the admin API and of what it accepts, with its unit.
 //!
-//! Bounds of one object's lists are in [`crate::catalog::limits`].
+//! Bounds of one object's lists are in [`argosy_model::catalog::limits`].
 
 use std::time::Duration;
 
-use crate::listener::PermitLimits;
+use argosy_net::PermitLimits;
 
 /// The largest request body, in bytes; the largest command is as long.
 pub const BODY_BYTES_MAX: usize = argosy_cluster::limits::COMMAND_BYTES_MAX;

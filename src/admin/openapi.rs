@@ -1,8 +1,10 @@
 //! OpenAPI 3.1 of the admin API, made from the same table that routes: every route brings its [`Doc`].
 //!
-//! How a document is put together is every API's own and stands in `crate::openapi`; fields of objects come from
+//! How a document is put together is every API's own and stands in `argosy_model::openapi`; fields of objects come from
 //! `dto::schema`, roles from `route_authz`.
 
+use argosy_model::catalog::Kind;
+use argosy_model::openapi::Document;
 use serde_json::{Map, Value, json};
 
 use super::dto::schema::{self, Usage};
@@ -13,14 +15,33 @@ use super::request::etag;
 use super::request::list_query::Takes;
 use super::routes::Route;
 use super::security::route_authz::{self, Needs};
-use crate::catalog::Kind;
-use crate::openapi::Document;
-pub use crate::openapi::{Doc, fields, list, named, of_type};
+pub use argosy_model::openapi::{Doc, fields, list, named, of_type};
 
-impl Doc {
+/// Adds the options and headers that routes of the admin API share to a [`Doc`].
+pub trait DocExt {
     /// How fresh a read must be.
     #[must_use]
-    pub fn reads(self) -> Self {
+    fn reads(self) -> Self;
+
+    /// Pages.
+    #[must_use]
+    fn pages(self, after: Value) -> Self;
+
+    /// A change: its repetition and its wait.
+    #[must_use]
+    fn writes(self) -> Self;
+
+    /// A change that can be planned.
+    #[must_use]
+    fn plans(self) -> Self;
+
+    /// Preconditions of a change of one object.
+    #[must_use]
+    fn conditional(self) -> Self;
+}
+
+impl DocExt for Doc {
+    fn reads(self) -> Self {
         let fresh = json!({ "type": "string", "enum": ["linearizable", "local"], "default": "linearizable" });
         let revision = json!({ "type": "integer", "minimum": 0 });
         self.option(
@@ -31,9 +52,7 @@ impl Doc {
         .option("min_revision", revision, "Never older than this revision.")
     }
 
-    /// Pages.
-    #[must_use]
-    pub fn pages(self, after: Value) -> Self {
+    fn pages(self, after: Value) -> Self {
         let limit = json!({ "type": "integer", "minimum": 1, "maximum": PAGE_MAX, "default": PAGE_DEFAULT });
         self.option("limit", limit, "Entries a page.").option(
             "after",
@@ -42,9 +61,7 @@ impl Doc {
         )
     }
 
-    /// A change: its repetition and its wait.
-    #[must_use]
-    pub fn writes(self) -> Self {
+    fn writes(self) -> Self {
         let id = json!({ "type": "string", "pattern": "^[0-9A-Fa-f]{32}$" });
         let seconds = format!("From 1s to {WAIT_SECONDS_MAX}s, {WAIT_SECONDS_DEFAULT}s by default; only with `wait`.");
         self.option(
@@ -60,16 +77,12 @@ impl Doc {
         .header("Idempotency-Key", id, "The same request with the same id is made once.")
     }
 
-    /// A change that can be planned.
-    #[must_use]
-    pub fn plans(self) -> Self {
+    fn plans(self) -> Self {
         let described = "Answer what would be done, and do nothing.";
         self.writes().option("dry_run", of_type("boolean"), described)
     }
 
-    /// Preconditions of a change of one object.
-    #[must_use]
-    pub fn conditional(self) -> Self {
+    fn conditional(self) -> Self {
         let tag =
             json!({ "type": "string", "pattern": "^([*]|\"(0|[1-9][0-9]{0,18})\")$", "examples": [etag::of(12)] });
         self.header(
@@ -205,7 +218,7 @@ fn problem() -> Value {
         .into_iter()
         .map(|kind| format!("urn:argosy:problem:{}", kind.row().0))
         .collect();
-    crate::openapi::problem(json!({ "type": "string", "enum": types }))
+    argosy_model::openapi::problem(json!({ "type": "string", "enum": types }))
 }
 
 #[cfg(test)]
@@ -214,7 +227,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::admin::routes;
+    use crate::routes;
 
     #[test]
     fn every_route_stands_in_the_document_and_nothing_else() {
@@ -237,7 +250,7 @@ mod tests {
     #[test]
     fn every_reference_leads_somewhere_and_every_operation_has_its_own_id() {
         let document = document(&routes::all());
-        let (complaints, operations) = crate::openapi::look_through(&document);
+        let (complaints, operations) = argosy_model::openapi::look_through(&document);
         assert_eq!((complaints, operations), (Vec::new(), route_authz::table().len()));
     }
 }

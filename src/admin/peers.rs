@@ -8,15 +8,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use argosy_cluster::PeerServiceError;
-use argosy_cluster::{NodeId, PeerService};
+use argosy_cluster::{NodeId, PeerService, PeerServiceError};
+use argosy_model::ids::SessionId;
+use argosy_session::{CloseReason, Registry, Session};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::limits;
-use crate::ids::SessionId;
-use crate::session::{CloseReason, Registry, Session};
 
 /// An invalid request or response between nodes.
 #[derive(Debug, thiserror::Error)]

@@ -3,11 +3,10 @@
 //! Deciding that something is refused is left to the routes, the shapes and the catalog.
 
 use argosy_cluster::{ProposeError, ReadError};
+use argosy_model::catalog::Rejection;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderValue, StatusCode, header};
 use serde_json::{Map, Value, json};
-
-use crate::catalog::Rejection;
 
 /// What kind of refusal it is; the word stands in `urn:argosy:problem:WORD` and never changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -138,7 +137,7 @@ impl Problem {
     /// What the catalog refused.
     pub fn from_refusal(refusal: &Rejection) -> Self {
         let detail = refusal.to_string();
-        let object = |key: &crate::catalog::ObjectKey| json!({ "kind": key.kind, "name": key.name });
+        let object = |key: &argosy_model::catalog::ObjectKey| json!({ "kind": key.kind, "name": key.name });
         match refusal {
             Rejection::Stale { key, current: None } => {
                 Self::new(ProblemKind::NotFound, detail).with("object", object(key))
@@ -230,10 +229,10 @@ impl IntoResponse for Problem {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use argosy_cluster::RequestId;
+    use argosy_model::catalog::{Kind, ObjectKey};
+    use argosy_model::ids::Name;
 
     use super::*;
-    use crate::catalog::{Kind, ObjectKey};
-    use crate::ids::Name;
 
     fn key(kind: Kind, name: &str) -> ObjectKey {
         ObjectKey {
@@ -280,9 +279,9 @@ mod tests {
             "in-use",
             "in use by account `alice`",
         );
-        let denial = crate::catalog::Denial::NotAdministrator;
+        let denial = argosy_model::catalog::Denial::NotAdministrator;
         check(refused(denial.into()), 403, "forbidden", "cannot administer");
-        let violation = crate::catalog::Violation::TooManySteps { steps: 22 };
+        let violation = argosy_model::catalog::Violation::TooManySteps { steps: 22 };
         check(refused(violation.into()), 422, "invalid", "22 changes");
 
         let failed = |error: ProposeError| Problem::from_propose(&error);

@@ -1,9 +1,9 @@
 //! Re-encrypts secrets with the newest data key. A node that has been removed may still know the older keys.
 
 use argosy_cluster::NodeError;
+use argosy_model::catalog::{Expected, Kind, Object, ObjectKey, Secret, Spec, Transaction, View};
 
 use super::cluster_handle::ClusterPort;
-use crate::catalog::{Expected, Kind, Object, ObjectKey, Secret, Spec, Transaction, View};
 
 /// Why the secrets of an object could not be resealed.
 #[derive(Debug, thiserror::Error)]

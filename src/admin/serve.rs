@@ -7,6 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::Arc;
 
+use argosy_net::{Accepted, AdmissionPolicy, PermitLimits, Security, Serve, ServeError, Serving, TlsSource};
 use axum::Router;
 use ipnet::IpNet;
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -15,7 +16,6 @@ use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::security::authn::Origin;
 use super::{connection, limits};
-use crate::listener::{Accepted, AdmissionPolicy, PermitLimits, Security, Serve, ServeError, Serving, TlsSource};
 
 /// The admin API as a service of the common accept loop; its terms are this node's own.
 pub struct AdminService {

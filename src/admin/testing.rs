@@ -5,10 +5,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
+use argosy_auth::lockout::bans::Bans;
 use argosy_cluster::{
     ApplyContext, ClusterStatus, Committed, Member, NodeError, NodeId, PeerError, PeerService, ProposeError, ReadError,
     RequestId, Row, RowsAsk, StateMachine,
 };
+use argosy_events::Journal;
+use argosy_model::catalog::{Catalog, Command, Outcome, View, history};
+use argosy_model::clock::{Clock, UnixMillis};
+use argosy_session::Registry;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -18,11 +23,6 @@ use super::cluster_handle::ClusterPort;
 use super::peers::{EnforcementReport, Peers};
 use super::security::authn::Origin;
 use super::{AdminApi, AdminParts, NodeHealth, Readiness};
-use crate::auth::lockout::bans::Bans;
-use crate::catalog::{Catalog, Command, Outcome, View, history};
-use crate::clock::{Clock, UnixMillis};
-use crate::events::Journal;
-use crate::session::Registry;
 
 /// A request's body and its answer.
 type Seen = ([u8; 32], Committed<Outcome>);

@@ -2,14 +2,14 @@
 //!
 //! Which key is shown to whom is left to `protocols`; opening sealed keys, to `reconcile`.
 
+use argosy_model::catalog::limits::KEY_BYTES_MAX;
+use argosy_model::clock::UnixMillis;
 use russh::keys::ssh_key::PrivateKey;
 use russh::keys::ssh_key::certificate::CertType;
 use russh::keys::{Algorithm, Certificate, PublicKey};
 
 use super::certificates::{moment, signed_well};
 use super::shown_claim;
-use crate::catalog::limits::KEY_BYTES_MAX;
-use crate::clock::UnixMillis;
 
 /// An invalid host key or host certificate. The message follows a field name.
 #[derive(Debug, thiserror::Error)]

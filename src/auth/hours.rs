@@ -2,8 +2,8 @@
 //!
 //! Ending what runs over is left to `revalidate`'s callers.
 
-use crate::catalog::Hours;
-use crate::clock::UnixMillis;
+use argosy_model::catalog::Hours;
+use argosy_model::clock::UnixMillis;
 
 /// The reason why access is not allowed at this time.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

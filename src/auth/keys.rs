@@ -2,6 +2,7 @@
 //!
 //! Signatures are verified by russh; which keys an account has is the catalog's.
 
+use argosy_model::catalog::limits::{KEY_BYTES_MAX, TEXT_BYTES_MAX};
 use aws_lc_rs::encoding::AsDer;
 use russh::keys::ssh_key::private::{Ed25519Keypair, KeypairData};
 use russh::keys::ssh_key::{LineEnding, PrivateKey};
@@ -11,7 +12,6 @@ use zeroize::Zeroizing;
 use super::limits::{RSA_BITS_MAX, RSA_BITS_MIN};
 use super::password::{RandomError, random};
 use super::ssh_algorithms::DSA;
-use crate::catalog::limits::{KEY_BYTES_MAX, TEXT_BYTES_MAX};
 
 /// An unacceptable SSH public key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -179,7 +179,7 @@ fn generate_rsa() -> Result<PrivateKey, GenerateKeyError> {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::auth::HostIdentity;
+    use crate::HostIdentity;
 
     const ED25519: &str = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIB9dG4kjRhQTtWTVzd2t27+t0DEHBPW7iOD23TUiYLio";
 

@@ -5,14 +5,14 @@
 
 use std::net::IpAddr;
 
+use argosy_model::catalog::{RequiredAuth, View};
+use argosy_model::ids::Name;
+use argosy_session::{CertifiedKey, CloseReason, Credential, Principal, Session};
 use russh::keys::{Certificate, PublicKey};
 
 use super::lockout::throttle::{Lockout, Proof};
 use super::revalidate::{self, AuthContext};
 use super::{AuthError, Authenticator, certificates, keys};
-use crate::catalog::{RequiredAuth, View};
-use crate::ids::Name;
-use crate::session::{CertifiedKey, CloseReason, Credential, Principal, Session};
 
 /// How far a login has come with one more proof.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -121,7 +121,7 @@ impl Authenticator {
     /// [`revalidate_session`](super::revalidate_session) for a session that begins, without looking through all bans each time.
     pub fn judge_new(&self, session: &Session, node: &str) -> Result<(), CloseReason> {
         #[cfg(feature = "injected-bugs")]
-        if crate::injected_bugs::is(crate::injected_bugs::Bug::LetDisabledIn) {
+        if argosy_model::injected_bugs::is(argosy_model::injected_bugs::Bug::LetDisabledIn) {
             return Ok(());
         }
         let view = (self.inner.views)();

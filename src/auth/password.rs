@@ -4,9 +4,9 @@
 
 use argon2::password_hash::{PasswordHasher, PasswordVerifier};
 use argon2::{ARGON2ID_IDENT, Algorithm, Argon2, Params, Version};
+use argosy_model::catalog::PasswordHash;
 
 use super::limits::{HASH_LANES, HASH_MEMORY_KIB, HASH_MEMORY_KIB_MAX, HASH_PASSES, PASSWORD_BYTES_MAX};
-use crate::catalog::PasswordHash;
 
 /// A failure to hash a password.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

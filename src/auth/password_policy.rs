@@ -10,8 +10,8 @@
 //! the end of three that stood there before, part of the account's name, part of a word of [`COMMON_WORDS`]. It is an
 //! estimate from above: it knows no dictionary.
 
-use crate::catalog::{Account, Object, PasswordHash, PasswordRules, View};
-use crate::clock::UnixMillis;
+use argosy_model::catalog::{Account, Object, PasswordHash, PasswordRules, View};
+use argosy_model::clock::UnixMillis;
 
 /// Characters of ASCII that are neither letters nor digits.
 const PUNCTUATION: u32 = 33;
@@ -71,7 +71,7 @@ pub fn must_change(view: &View, account: &Object<Account>, now: UnixMillis) -> O
     if state.must_change {
         return Some("the password must be changed".to_owned());
     }
-    let settings = view.settings.get(crate::catalog::settings::SETTINGS_NAME)?;
+    let settings = view.settings.get(argosy_model::catalog::settings::SETTINGS_NAME)?;
     let max_age = settings.spec.passwords.max_age?;
     state
         .is_over(Some(max_age), now)

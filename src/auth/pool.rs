@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
+use argosy_model::catalog::PasswordHash;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
 use zeroize::Zeroizing;
@@ -14,8 +15,7 @@ use zeroize::Zeroizing;
 use super::limits::{VERIFY_QUEUE_MAX, VERIFY_QUEUE_PER_ADDRESS_MAX, VERIFY_THREADS};
 use super::lockout::backoff::Whose;
 use super::password;
-use crate::auth::password::PasswordHashError;
-use crate::catalog::PasswordHash;
+use crate::password::PasswordHashError;
 
 /// What came of a verification.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

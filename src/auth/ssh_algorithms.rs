@@ -16,7 +16,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::catalog::{SshPolicy, SshSettings};
+use argosy_model::catalog::{SshPolicy, SshSettings};
 
 /// An SSH algorithm that cannot be offered. The message follows a field name.
 #[derive(Debug, thiserror::Error)]
@@ -189,7 +189,7 @@ pub fn chosen(settings: &SshSettings, list: List) -> Vec<&'static str> {
     names
 }
 
-/// Whether a host key of `algorithm` (as in [`crate::catalog::HostKey::algorithm`]) can sign as `name`.
+/// Whether a host key of `algorithm` (as in [`argosy_model::catalog::HostKey::algorithm`]) can sign as `name`.
 pub fn signs_as(algorithm: &str, name: &str) -> bool {
     let is_rsa = |text: &str| text.starts_with("rsa-") || text == "ssh-rsa";
     algorithm == name || is_rsa(algorithm) && is_rsa(name)

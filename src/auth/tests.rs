@@ -1,12 +1,12 @@
+use argosy_model::catalog::{Account, AuthorizedKey, Object, PasswordHash, Service, Settings};
+use argosy_model::clock::UnixMillis;
+use argosy_model::ids::Name;
+use argosy_model::units::TimeSpan;
 use futures_util::FutureExt;
 use parking_lot::Mutex;
+use russh::keys::PublicKey;
 
 use super::*;
-use crate::catalog::{Account, AuthorizedKey, Object, PasswordHash, Service, Settings};
-use crate::clock::UnixMillis;
-use crate::ids::Name;
-use crate::units::TimeSpan;
-use russh::keys::PublicKey;
 
 pub(super) const HERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 1));
 pub(super) const NOW: UnixMillis = UnixMillis(1_000_000);
@@ -319,9 +319,10 @@ fn a_claimed_name_in_the_journal_is_bounded_and_has_no_control_characters() {
 }
 
 mod judging {
+    use argosy_model::ids::SessionId;
+    use argosy_session::{CloseReason, NewSession, Registry};
+
     use super::*;
-    use crate::ids::SessionId;
-    use crate::session::{CloseReason, NewSession, Registry};
 
     fn verdict(credential: Credential, account: Option<Account>) -> Result<(), String> {
         let registry = Arc::new(Registry::default());

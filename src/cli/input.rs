@@ -171,8 +171,8 @@ pub fn pem(path: &Path, label: &str) -> Result<String, CliError> {
     let bytes = file_bytes(path)?;
     match String::from_utf8(bytes) {
         Ok(text) if text.contains("-----BEGIN") => Ok(text),
-        Ok(text) => Ok(crate::admin::certificates::pem::write(label, text.as_bytes())),
-        Err(error) => Ok(crate::admin::certificates::pem::write(label, error.as_bytes())),
+        Ok(text) => Ok(argosy_admin::certificates::pem::write(label, text.as_bytes())),
+        Err(error) => Ok(argosy_admin::certificates::pem::write(label, error.as_bytes())),
     }
 }
 

@@ -1,12 +1,11 @@
 //! Parsers for argument values. A value that they reject is a usage error (exit code 2), and nothing is sent.
 
+use argosy_model::catalog::{Kind, Operation};
+use argosy_model::clock::{Clock, UnixMillis};
+use argosy_model::ids::Name;
+use argosy_model::path::VirtualPath;
+use argosy_model::units::TimeSpan;
 use serde_json::Value;
-
-use crate::catalog::{Kind, Operation};
-use crate::clock::{Clock, UnixMillis};
-use crate::ids::Name;
-use crate::path::VirtualPath;
-use crate::units::TimeSpan;
 
 /// The value that clears an optional field or empties a list.
 pub const NONE: &str = "none";

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use argosy_model::ids::Name;
+
 use super::metrics::{Counter, CounterVec, HistogramVec, Metrics};
 use super::{Event, EventOutcome};
-use crate::ids::Name;
 
 /// Operations whose duration is that of a file transfer.
 const TRANSFERS: [&str; 5] = [

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use argosy_model::clock::{Clock, UnixMillis};
 use parking_lot::Mutex;
 
 use super::counters::Counters;
@@ -17,7 +18,6 @@ use super::metrics::Metrics;
 use super::segments::{begin, create, files, first_number, sync_folder};
 use super::timestamp::Stamp;
 use super::{Event, json, limits};
-use crate::clock::{Clock, UnixMillis};
 
 /// Why the journal could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -221,11 +221,13 @@ impl Open {
             }
         }
         #[cfg(feature = "injected-bugs")]
-        if self.next.is_multiple_of(20) && crate::injected_bugs::is(crate::injected_bugs::Bug::TornJournal) {
+        if self.next.is_multiple_of(20)
+            && argosy_model::injected_bugs::is(argosy_model::injected_bugs::Bug::TornJournal)
+        {
             self.file.write_all(&bytes[..bytes.len() / 2])?;
         }
         #[cfg(feature = "injected-bugs")]
-        if crate::injected_bugs::is(crate::injected_bugs::Bug::LeakDisk) {
+        if argosy_model::injected_bugs::is(argosy_model::injected_bugs::Bug::LeakDisk) {
             // So much that few events show it, and no more than a small disk bears.
             let taken = self.next.min(128) * 2 * 1024 * 1024;
             rustix::fs::fallocate(&self.file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, taken)?;
@@ -279,9 +281,10 @@ fn whole(head: &str, number: u64, rest: &[u8]) -> Vec<u8> {
 mod tests {
     use std::fs::OpenOptions;
 
+    use argosy_model::ids::SessionId;
+
     use super::*;
-    use crate::events::{AdminRequest, EventOutcome};
-    use crate::ids::SessionId;
+    use crate::{AdminRequest, EventOutcome};
 
     fn lines(folder: &Path) -> Vec<serde_json::Value> {
         let mut all = Vec::new();
@@ -469,7 +472,7 @@ mod tests {
         journal.record(Event::LoginFailed {
             account,
             peer: "127.0.0.1:1".parse().unwrap(),
-            service: crate::ids::Name::parse("sftp").unwrap(),
+            service: argosy_model::ids::Name::parse("sftp").unwrap(),
             protocol: "sftp",
             method: "password",
             reason: "wrong".to_owned(),

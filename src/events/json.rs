@@ -3,12 +3,12 @@
 use std::fmt::Display;
 use std::net::SocketAddr;
 
+use argosy_model::clock::UnixMillis;
+use argosy_model::path::VirtualPath;
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
 
 use super::{Event, limits};
-use crate::clock::UnixMillis;
-use crate::path::VirtualPath;
 
 /// Large enough that a typical line needs one allocation.
 const LINE_CAPACITY: usize = 512;
@@ -92,9 +92,10 @@ fn path_fields<S: Serializer>(key: &str, path: &VirtualPath, serializer: S) -> R
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use argosy_model::ids::{Name, SessionId};
+
     use super::*;
-    use crate::events::{EventOutcome, FileOperation, FileVerb};
-    use crate::ids::{Name, SessionId};
+    use crate::{EventOutcome, FileOperation, FileVerb};
 
     fn peer() -> SocketAddr {
         SocketAddr::from(([192, 0, 2, 7], 50_000))

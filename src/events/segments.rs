@@ -58,9 +58,10 @@ fn number_of(line: &[u8]) -> Option<u64> {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use argosy_model::clock::{Clock, UnixMillis};
+
     use super::*;
-    use crate::clock::{Clock, UnixMillis};
-    use crate::events::{Event, Journal, limits};
+    use crate::{Event, Journal, limits};
 
     const DAY_MILLIS: i64 = 24 * 3600 * 1000;
 

@@ -253,7 +253,7 @@ fn of_nodes() -> Vec<(u32, &'static str, Event)> {
 /// Returns the event numbers assigned in the source: `Self::QuorumLost => 74,` and `Uploaded = 20,`.
 fn given() -> BTreeSet<u32> {
     let number = |line: &str| line.strip_suffix(',')?.rsplit_once(' ')?.1.parse().ok();
-    include_str!("mod.rs").lines().filter_map(number).collect()
+    include_str!("lib.rs").lines().filter_map(number).collect()
 }
 
 #[test]

@@ -1,9 +1,8 @@
 //! Local time with its offset as text; what two events of one second have in common is made once.
 
+use argosy_model::clock::UnixMillis;
 use jiff::tz::TimeZone;
 use parking_lot::Mutex;
-
-use crate::clock::UnixMillis;
 
 /// The text of the second that was asked for last.
 #[derive(Debug, Default)]

@@ -1,8 +1,9 @@
 //! Sessions for the tests of every room.
 
+use argosy_model::clock::UnixMillis;
+use argosy_model::ids::Name;
+
 use super::{Credential, NewSession, Principal};
-use crate::clock::UnixMillis;
-use crate::ids::Name;
 
 /// What a session of `alice` begins with, by SFTP and a password. Many may run.
 pub fn new() -> NewSession {

@@ -2,11 +2,12 @@
 //!
 //! Whoever asked may hang up before the answer: the change is made all the same, and nobody else would tell of it.
 
+use argosy_events::{Event, EventOutcome, FileOperation, FileVerb};
+use argosy_model::catalog::Operation;
+use argosy_model::path::VirtualPath;
+
 use super::resolve::{MountedPath, OpContext};
 use super::{Vfs, VfsError};
-use crate::catalog::Operation;
-use crate::events::{Event, EventOutcome, FileOperation, FileVerb};
-use crate::path::VirtualPath;
 
 /// Writes the event of a change from its result, and passes that on.
 pub(super) fn in_event(

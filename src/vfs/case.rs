@@ -7,16 +7,16 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use arc_swap::ArcSwapOption;
+use argosy_events::Event;
+use argosy_model::access::FoundIgnoring;
+use argosy_model::catalog::{Object, Storage};
+use argosy_model::ids::Name;
+use argosy_model::path::folded;
 use parking_lot::Mutex;
 
 use super::health::recovered;
 use super::local::{Root, STAGING, entries, map_errno};
 use super::{Inner, VfsError};
-use crate::access::FoundIgnoring;
-use crate::catalog::{Object, Storage};
-use crate::events::Event;
-use crate::ids::Name;
-use crate::path::folded;
 
 /// Characters of the longest short name: eight, a dot and three.
 const SHORT_NAME_MAX: usize = 12;

@@ -5,6 +5,7 @@
 use std::future::{Future, ready};
 use std::sync::Arc;
 
+use argosy_events::FileVerb;
 use bytes::Bytes;
 use futures_util::future::Either;
 
@@ -14,7 +15,6 @@ use super::handle_authz::CachedPermission;
 use super::rate_limit::Direction;
 use super::write_queue::Writes;
 use super::{AttributeChange, Attributes, Chunk, Condition, VfsError, fast_path};
-use crate::events::FileVerb;
 
 /// An open file. Dropping it without [`commit`](Self::commit) interrupts an upload: nothing is published; a download
 /// of which something is missing is recorded as aborted.

@@ -4,13 +4,13 @@
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 
+use argosy_model::access::Access;
+use argosy_model::catalog::Operation;
 use parking_lot::Mutex;
 
 use super::VfsError;
 use super::file::OpenFileInner;
 use super::rate_limit::{Direction, Paid, rates};
-use crate::access::Access;
-use crate::catalog::Operation;
 
 /// A right that an open file needs, with the view's revision on which it was judged last, and what that view said
 /// besides.

@@ -6,13 +6,13 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use argosy_model::ids::{Name, SessionId};
+use argosy_session::{Session, is_for_others};
 use parking_lot::{Mutex, MutexGuard};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::VfsError;
 use super::limits::{OPEN_FILES_MAX, OPEN_FILES_NODE_MAX, OPEN_FILES_PERCENT};
-use crate::ids::{Name, SessionId};
-use crate::session::{Session, is_for_others};
 
 /// The counts of all sessions: of open files by session, of descriptors by account and in all.
 pub(super) struct Slots {

@@ -5,6 +5,9 @@
 
 use std::sync::Arc;
 
+use argosy_events::FileVerb;
+use argosy_model::path::VirtualPath;
+use argosy_session::Session;
 use aws_lc_rs::digest;
 use rustix::io::Errno;
 
@@ -13,9 +16,6 @@ use super::handle::OpenFile;
 use super::limits::{CONTENT_READ_BYTES, CONTENT_STEP_BYTES};
 use super::local::{FaultPoint, map_errno, state_of};
 use super::{Chunk, OpenOptions, Vfs, VfsError};
-use crate::events::FileVerb;
-use crate::path::VirtualPath;
-use crate::session::Session;
 
 /// No file reaches further. The system refuses a read whose range would, even where the file ends long before.
 const FILE_END_MAX: u64 = i64::MAX as u64;

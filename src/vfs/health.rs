@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+use argosy_events::{Event, Journal};
+use argosy_model::catalog::{Object, Storage};
+use argosy_model::ids::Name;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::limits::UNREAD_KEPT;
 use super::local::Root;
 use super::{Inner, VfsError};
-use crate::catalog::{Object, Storage};
-use crate::events::{Event, Journal};
-use crate::ids::Name;
 
 /// The storages that failed last.
 #[derive(Default)]
@@ -133,8 +133,9 @@ pub(super) fn recovered(storage: &Name, journal: &Journal) {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use argosy_model::clock::Clock;
+
     use super::*;
-    use crate::clock::Clock;
 
     #[test]
     fn a_storage_that_was_missing_works_again_once_it_is_found_and_one_that_failed_in_use_does_not() {

@@ -5,6 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use argosy_model::access::Access;
+use argosy_model::catalog::{Mount, Object, Operation, Storage};
+use argosy_model::clock::UnixMillis;
+use argosy_model::path::{VirtualPath, folded};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rustix::fs::{Dir, OFlags};
@@ -16,10 +20,6 @@ use super::local::{is_staging, map_errno, state_at};
 use super::resolve::{MountRelation, MountedPath, OpContext, ResolvedPath, standing};
 use super::staged::{Folder, partial};
 use super::{Attributes, Entry, FileType, VfsError};
-use crate::access::Access;
-use crate::catalog::{Mount, Object, Operation, Storage};
-use crate::clock::UnixMillis;
-use crate::path::{VirtualPath, folded};
 
 /// A folder being read; memory does not grow with the folder.
 pub struct Listing {

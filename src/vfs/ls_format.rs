@@ -2,8 +2,9 @@
 //!
 //! What goes before and behind a line on the wire is left to `protocols`.
 
+use argosy_model::clock::UnixMillis;
+
 use super::{Attributes, Entry, FileType};
-use crate::clock::UnixMillis;
 
 /// `-rw-r--r--    1 1000     1000          123 Nov 23 10:00 name`, and ` -> target` where one is given.
 pub fn long_line(entry: &Entry, target: Option<&[u8]>, now: UnixMillis) -> Vec<u8> {

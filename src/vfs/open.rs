@@ -5,6 +5,10 @@
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
+use argosy_events::FileVerb;
+use argosy_model::catalog::Operation;
+use argosy_model::path::VirtualPath;
+use argosy_session::Session;
 use rustix::fs::OFlags;
 
 use super::fast_path::READING;
@@ -18,10 +22,6 @@ use super::resolve::{MountedPath, OpContext, ResolvedPath};
 use super::staged::{Stage, Staged, Steps, partial, takeover};
 use super::write_queue::Writes;
 use super::{Attributes, FileType, OpenFile, OpenOptions, Vfs, VfsError};
-use crate::catalog::Operation;
-use crate::events::FileVerb;
-use crate::path::VirtualPath;
-use crate::session::Session;
 
 /// Mode of a new file unless the client says otherwise.
 pub(super) const FILE_MODE: u32 = 0o644;
@@ -343,7 +343,7 @@ impl Opening<'_> {
     fn core(
         mut self,
         place: MountedPath,
-        path: crate::path::VirtualPath,
+        path: argosy_model::path::VirtualPath,
         fd: Arc<OwnedFd>,
         (reads, writes): (Option<CachedPermission>, Option<CachedPermission>),
         staged: Option<Arc<Staged>>,

@@ -5,6 +5,8 @@
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
+use argosy_model::catalog::Operation;
+use argosy_model::path::VirtualPath;
 use rustix::fs::{AtFlags, Mode, OFlags};
 use rustix::io::Errno;
 
@@ -12,8 +14,6 @@ use super::local::{self, MODE_MASK, map_errno};
 use super::resolve::{MountRelation, MountedPath, OpContext, ResolvedPath};
 use super::staged::{Stage, Staged, partial};
 use super::{AttributeChange, Attributes, FileType, VfsError};
-use crate::catalog::Operation;
-use crate::path::VirtualPath;
 
 /// Mode of a new folder unless the client says otherwise.
 pub(super) const FOLDER_MODE: u32 = 0o755;

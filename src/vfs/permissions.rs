@@ -4,12 +4,13 @@
 
 use std::sync::Arc;
 
+use argosy_model::access::{Access, may_move_folder};
+use argosy_model::catalog::Operation;
+use argosy_model::ids::Name;
+use argosy_model::path::VirtualPath;
+
 use super::FileType;
 use super::resolve::{MountRelation, authorize, standing};
-use crate::access::{Access, may_move_folder};
-use crate::catalog::Operation;
-use crate::ids::Name;
-use crate::path::VirtualPath;
 
 /// What a session may do, by one view.
 pub struct Permissions {

@@ -7,6 +7,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Instant;
 
+use argosy_model::catalog::{Object, Storage};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::{Semaphore, oneshot};
 
@@ -14,7 +15,6 @@ use super::VfsError;
 use super::limits::{
     CONTENT_THREADS_MAX, HANGS_AFTER, POOL_IDLE, POOL_JOBS_MAX, POOL_THREADS_MAX, POOL_WAIT, TURN_THREADS_MAX,
 };
-use crate::catalog::{Object, Storage};
 
 type Job = Box<dyn FnOnce() + Send>;
 
@@ -291,9 +291,10 @@ fn work(shared: &Arc<Shared>) {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use argosy_model::catalog::{Durability, testing};
+    use argosy_model::units::ByteSize;
+
     use super::*;
-    use crate::catalog::{Durability, testing};
-    use crate::units::ByteSize;
 
     #[tokio::test]
     async fn more_jobs_than_threads_are_all_done() {

@@ -11,15 +11,15 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_model::catalog::{Restrictions, View, ViewSource};
+use argosy_model::ids::{Name, SessionId};
+use argosy_session::Session;
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::limits::{BURST_PERCENT, PACE_STEP, PACES_MIN};
-use crate::catalog::{Restrictions, View, ViewSource};
-use crate::ids::{Name, SessionId};
-use crate::session::Session;
 
 /// Which way bytes go.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

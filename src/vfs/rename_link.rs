@@ -5,6 +5,9 @@
 
 use std::os::fd::OwnedFd;
 
+use argosy_model::access::may_move_folder;
+use argosy_model::catalog::Operation;
+use argosy_model::path::{PATH_BYTES_MAX, VirtualPath};
 use bytes::Bytes;
 use rustix::fs::AtFlags;
 use rustix::io::Errno;
@@ -15,9 +18,6 @@ use super::resolve::{MountedPath, OpContext, ResolvedPath};
 use super::staged::safe_unlink::remove_if;
 use super::staged::{parent_rename, partial};
 use super::{FileType, VfsError};
-use crate::access::may_move_folder;
-use crate::catalog::Operation;
-use crate::path::{PATH_BYTES_MAX, VirtualPath};
 
 /// Moves a file, a link or a folder.
 pub(super) fn rename(asker: &OpContext, from: MountedPath, to: MountedPath, overwrite: bool) -> Result<(), VfsError> {

@@ -8,16 +8,16 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use argosy_model::access::{Access, Decision};
+use argosy_model::catalog::{Mount, Object, Operation, Storage, View};
+use argosy_model::path::VirtualPath;
+use argosy_session::{CloseReason, Session};
 use parking_lot::Mutex;
 
 use super::local::{Real, Root, STAGING, StatHandle, is_staging, join, real_path, split};
 use super::staged::registry::Holder;
 use super::staged::staged_dir::StagedDir;
 use super::{Inner, VfsError};
-use crate::access::{Access, Decision};
-use crate::catalog::{Mount, Object, Operation, Storage, View};
-use crate::path::VirtualPath;
-use crate::session::{CloseReason, Session};
 
 /// One session at the door, with one thing that it wants.
 #[derive(Clone)]

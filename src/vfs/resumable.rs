@@ -7,6 +7,11 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_events::FileVerb;
+use argosy_model::catalog::Operation;
+use argosy_model::clock::UnixMillis;
+use argosy_model::path::VirtualPath;
+use argosy_session::Session;
 use parking_lot::Mutex;
 use rustix::fs::{Mode, OFlags};
 
@@ -20,11 +25,6 @@ use super::resolve::{MountedPath, OpContext, ResolvedPath, place_in};
 use super::staged::resume_record::{self, Locked, Looked, Record};
 use super::staged::{StagedName, Steps, Target, own_staging_folder, partial, random, staging_folder, takeover};
 use super::{FileType, OpenFile, Vfs, VfsError};
-use crate::catalog::Operation;
-use crate::clock::UnixMillis;
-use crate::events::FileVerb;
-use crate::path::VirtualPath;
-use crate::session::Session;
 
 /// An upload in steps that begins.
 #[derive(Debug, Clone, PartialEq, Eq)]

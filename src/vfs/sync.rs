@@ -5,13 +5,13 @@
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::Instant;
 
+use argosy_model::catalog::{Durability, Object, Storage};
+use argosy_model::ids::Name;
 use rustix::fs::{Mode, OFlags};
 
 use super::local::{FaultPoint, is_storage_failure, map_errno};
 use super::resolve::{OpContext, ResolvedPath};
 use super::{Inner, VfsError};
-use crate::catalog::{Durability, Object, Storage};
-use crate::ids::Name;
 
 impl Inner {
     /// Puts a file on stable storage.

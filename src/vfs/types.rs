@@ -2,11 +2,10 @@
 //!
 //! Wire forms and status codes are left to `protocols`.
 
+use argosy_model::catalog::Operation;
+use argosy_model::clock::UnixMillis;
+use argosy_session::CloseReason;
 use bytes::Bytes;
-
-use crate::catalog::Operation;
-use crate::clock::UnixMillis;
-use crate::session::CloseReason;
 
 /// What a file is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,6 +7,11 @@
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::Arc;
 
+use argosy_events::FileVerb;
+use argosy_model::catalog::{self, Operation};
+use argosy_model::clock::UnixMillis;
+use argosy_model::path::VirtualPath;
+use argosy_session::Session;
 use bytes::Bytes;
 use rustix::fs::{OFlags, XattrFlags};
 use rustix::io::Errno;
@@ -18,11 +23,6 @@ use super::local::{self, FaultPoint, map_errno};
 use super::resolve::{MountRelation, MountedPath, OpContext, ResolvedPath, standing};
 use super::staged::replace_lock;
 use super::{AttributeChange, FileType, Vfs, VfsError};
-use crate::catalog::{self, Operation};
-use crate::clock::UnixMillis;
-use crate::events::FileVerb;
-use crate::path::VirtualPath;
-use crate::session::Session;
 
 const NOTE_ATTRIBUTE: &str = "user.argosy.dav";
 

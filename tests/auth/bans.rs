@@ -235,7 +235,7 @@ pub fn cluster_time(from_now: Duration) -> String {
         .duration_since(std::time::UNIX_EPOCH)
         .unwrap();
     let millis = i64::try_from((now + from_now).as_millis()).unwrap();
-    argosy::clock::UnixMillis(millis).to_rfc3339()
+    argosy_model::clock::UnixMillis(millis).to_rfc3339()
 }
 
 #[test]

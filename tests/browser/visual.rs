@@ -69,7 +69,7 @@ fn every_page_is_legible_in_light_and_dark_and_on_a_phone() {
     scene
         .account
         .plant("readme.txt", "Deliveries go into “Deliveries”.\n".repeat(20).as_bytes());
-    let icon = include_bytes!("../../src/protocols/http/pages/assets/icon.svg");
+    let icon = include_bytes!("../../src/web/pages/assets/icon.svg");
     scene.account.plant("sail.svg", icon);
     scene.account.plant("small.pdf", PDF.as_bytes());
     scene.account.plant("page.pdf", PAGE.as_bytes());

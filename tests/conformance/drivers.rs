@@ -297,7 +297,9 @@ impl Told {
             Answer::Is(kind, size) => json!({"is": [word(*kind), size]}),
             Answer::Time(time) => json!({"time": time}),
             Answer::HasMode(mode) => json!({"mode": mode}),
-            Answer::HashOf(content) => json!({"hash": argosy::x509::hex(&argosy::x509::sha256(&content.bytes()))}),
+            Answer::HashOf(content) => {
+                json!({"hash": argosy_model::x509::hex(&argosy_model::x509::sha256(&content.bytes()))})
+            }
             Answer::Refused(_) => unreachable!(),
         };
         if sorted(&self.answer) == sorted(&wanted) {

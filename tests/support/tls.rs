@@ -93,7 +93,7 @@ impl Visitor {
         }
         let shown = stream.conn.peer_certificates().and_then(<[_]>::first);
         let visit = Visit {
-            fingerprint: argosy::x509::hex(&argosy::x509::sha256(shown.ok_or("no certificate was shown")?)),
+            fingerprint: argosy_model::x509::hex(&argosy_model::x509::sha256(shown.ok_or("no certificate was shown")?)),
             resumed: stream.conn.handshake_kind() == Some(HandshakeKind::Resumed),
             greeting: String::from_utf8_lossy(&greeting).trim().to_owned(),
         };
@@ -165,7 +165,7 @@ pub struct Certified {
 impl Certified {
     /// SHA-256 of the certificate, in hexadecimal.
     pub fn fingerprint(&self) -> String {
-        argosy::x509::hex(&argosy::x509::sha256(&self.certificate))
+        argosy_model::x509::hex(&argosy_model::x509::sha256(&self.certificate))
     }
 }
 

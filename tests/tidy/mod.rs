@@ -106,12 +106,12 @@ const IMPORTS: &[(&str, &[&str])] = &[
 /// What may not stand in the files of a room, and why.
 const ABSENCES: &[(&str, &[&str], &str)] = &[
     (
-        "src/catalog",
+        "src/model/catalog",
         &["std::fs", "tokio::", "SystemTime", "std::net::Tcp", "HashMap", "rand"],
         "the catalog is pure",
     ),
     (
-        "src/access",
+        "src/model/access",
         &["std::fs", "tokio::", "SystemTime"],
         "decisions are pure",
     ),

@@ -137,16 +137,16 @@ fn the_table_reads_imports_as_they_are_written() {
     assert_eq!(read("src/vfs/list.rs", "use crate::session::Session;\n"), ["session"]);
     assert_eq!(
         read(
-            "src/vfs/mod.rs",
+            "src/vfs/lib.rs",
             "use crate::{\n    ids::Name,\n    path::{A, B},\n};\n"
         ),
         ["ids", "path"]
     );
     assert_eq!(
-        read("src/session/mod.rs", "let x = super::access::decide();\n"),
+        read("src/session/lib.rs", "let x = super::access::decide();\n"),
         ["access"]
     );
-    assert_eq!(read("src/vfs/mod.rs", "use super::events::Event;\n"), ["events"]);
+    assert_eq!(read("src/vfs/lib.rs", "use super::events::Event;\n"), ["events"]);
     assert_eq!(
         read(
             "src/vfs/list.rs",

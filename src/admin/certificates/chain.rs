@@ -1,10 +1,9 @@
 //! Whether a chain can be shown: in order, in force, strong enough, and its key's own.
 
-use super::TlsKeyError;
-use super::{limits, strong};
-use crate::clock::UnixMillis;
-use crate::x509::SignatureError;
-use crate::x509::{Certificate, Facts, KeyKind, is_signed_by, is_soundly_signed};
+use argosy_model::clock::UnixMillis;
+use argosy_model::x509::{Certificate, Facts, KeyKind, SignatureError, is_signed_by, is_soundly_signed};
+
+use super::{TlsKeyError, limits, strong};
 
 /// An unusable certificate chain. The message follows a field name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -2,16 +2,15 @@
 
 use std::time::Duration;
 
+use argosy_model::clock::UnixMillis;
+use argosy_model::x509::Certificate;
 use rcgen::{
     CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, KeyPair, KeyUsagePurpose, RsaKeySize,
     SanType,
 };
 use zeroize::Zeroizing;
 
-use super::Pair;
-use super::TlsKeyError;
-use crate::clock::UnixMillis;
-use crate::x509::Certificate;
+use super::{Pair, TlsKeyError};
 
 /// A failure to generate a key, certificate or signing request. The message follows a field name.
 #[derive(Debug, thiserror::Error)]
@@ -26,7 +25,7 @@ pub enum IssueError {
     #[error("cannot be made: {0}")]
     Sign(#[from] rcgen::Error),
     #[error(transparent)]
-    Certificate(#[from] crate::x509::X509ParseError),
+    Certificate(#[from] argosy_model::x509::X509ParseError),
 }
 
 /// The keys that are made, the default first.

@@ -2,9 +2,9 @@
 
 /// Bytes of a chain in PEM: every certificate at its limit, in base64 with its lines.
 pub const CHAIN_TEXT_BYTES_MAX: usize =
-    crate::x509::limits::CHAIN_MAX * crate::x509::limits::CERTIFICATE_BYTES_MAX * 3 / 2;
+    argosy_model::x509::limits::CHAIN_MAX * argosy_model::x509::limits::CERTIFICATE_BYTES_MAX * 3 / 2;
 /// Bytes of a revocation list in PEM.
-pub const REVOCATION_TEXT_BYTES_MAX: usize = crate::x509::limits::REVOCATION_BYTES_MAX * 3 / 2;
+pub const REVOCATION_TEXT_BYTES_MAX: usize = argosy_model::x509::limits::REVOCATION_BYTES_MAX * 3 / 2;
 /// Bytes of all revocation lists of one authority, in DER: it must fit into one change.
 pub const REVOCATIONS_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Bytes of a PKCS#12 file in base64.

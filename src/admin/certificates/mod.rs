@@ -8,19 +8,18 @@ pub mod limits;
 pub mod pem;
 pub mod pkcs12;
 
+use argosy_model::x509::KeyKind;
+use argosy_model::x509::limits::RSA_BITS;
 use rustls::crypto::aws_lc_rs::sign::any_supported_type;
 use rustls_pki_types::PrivateKeyDer;
 use rustls_pki_types::pem::PemObject;
 use zeroize::Zeroizing;
 
-use crate::x509::KeyKind;
-use crate::x509::limits::RSA_BITS;
-
 /// An unacceptable TLS key. The message follows a field name and never contains key material.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum TlsKeyError {
-    #[error("has {0} bytes, over the limit of {max}", max = crate::admin::limits::PRIVATE_KEY_BYTES_MAX)]
+    #[error("has {0} bytes, over the limit of {max}", max = crate::limits::PRIVATE_KEY_BYTES_MAX)]
     TooLarge(usize),
     #[error("is protected by a passphrase; remove it first with `openssl pkey -in FILE`")]
     Encrypted,
@@ -50,7 +49,7 @@ pub struct Pair {
 
 /// Takes a private key in PEM form (PKCS#8, PKCS#1, SEC1), without a passphrase. The reason, a clause, never repeats it.
 pub fn import_private(pem: &str) -> Result<Pair, TlsKeyError> {
-    if pem.len() > crate::admin::limits::PRIVATE_KEY_BYTES_MAX {
+    if pem.len() > crate::limits::PRIVATE_KEY_BYTES_MAX {
         return Err(TlsKeyError::TooLarge(pem.len()));
     }
     if pem.contains("BEGIN ENCRYPTED PRIVATE KEY") || pem.contains("Proc-Type: 4,ENCRYPTED") {

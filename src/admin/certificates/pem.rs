@@ -1,13 +1,12 @@
 //! PEM (RFC 7468): certificates and revocation lists out of a text, and back.
 
+use argosy_model::x509::limits::CHAIN_MAX;
+use argosy_model::x509::{Certificate, RevocationList, X509ParseError};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use rustls_pki_types::pem::{PemObject, SectionKind};
 
 use super::limits::{CHAIN_TEXT_BYTES_MAX, REVOCATION_TEXT_BYTES_MAX};
-use crate::x509::X509ParseError;
-use crate::x509::limits::CHAIN_MAX;
-use crate::x509::{Certificate, RevocationList};
 
 /// Invalid PEM input. The message follows a field name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -2,6 +2,8 @@
 //!
 //! Only PBES2 with PBKDF2 (RFC 8018) is supported, which OpenSSL 3, Java 11 and recent Windows versions write.
 
+use argosy_model::x509::limits::CHAIN_MAX;
+use argosy_model::x509::{Certificate, Facts, X509ParseError, der, is_signed_by};
 use p12_keystore::Pkcs12Archive;
 use p12_keystore::error::Error as KeystoreError;
 use pkcs5::der::Decode;
@@ -10,8 +12,6 @@ use zeroize::Zeroizing;
 
 use super::limits::{PKCS12_ITERATIONS_MAX, PKCS12_PARTS_MAX};
 use super::{Pair, TlsKeyError, import_private, pem};
-use crate::x509::limits::CHAIN_MAX;
-use crate::x509::{Certificate, Facts, X509ParseError, der, is_signed_by};
 
 const OCTET_STRING: u8 = 0x04;
 /// The DER encoding of the PBES2 object identifier.
@@ -154,10 +154,10 @@ fn take(certificates: &mut Vec<Certificate>, fits: impl Fn(&Facts) -> bool) -> O
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use argosy_model::x509::testing::{anchor, issued, issuer, issuer_below, signed_anew};
     use pkcs5::der::Encode;
 
     use super::*;
-    use crate::x509::testing::{anchor, issued, issuer, issuer_below, signed_anew};
 
     #[test]
     fn of_several_certificates_of_an_authority_the_one_that_signed_and_holds_longest_is_in_the_chain() {

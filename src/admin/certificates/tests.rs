@@ -1,7 +1,8 @@
 //! Tables over what is brought: PKCS#12 files as OpenSSL has written them, keys, PEM, chains.
 
+use argosy_model::x509::{Certificate, testing};
+
 use super::*;
-use crate::x509::{Certificate, testing};
 
 const CERTIFICATE: &str = include_str!("fixtures/c.pem");
 const AUTHORITY: &str = include_str!("fixtures/ca.pem");
@@ -82,16 +83,16 @@ fn an_old_pkcs12_file_is_refused_with_commands_that_do_make_it_readable() {
 }
 
 const RSA: (&str, &str) = (
-    include_str!("../../x509/fixtures/rsa.pem"),
-    include_str!("../../x509/fixtures/rsa.key"),
+    include_str!("../../model/x509/fixtures/rsa.pem"),
+    include_str!("../../model/x509/fixtures/rsa.key"),
 );
 const WEAK: (&str, &str) = (
-    include_str!("../../x509/fixtures/weak.pem"),
-    include_str!("../../x509/fixtures/weak.key"),
+    include_str!("../../model/x509/fixtures/weak.pem"),
+    include_str!("../../model/x509/fixtures/weak.key"),
 );
 const P521: (&str, &str) = (
-    include_str!("../../x509/fixtures/p521.pem"),
-    include_str!("../../x509/fixtures/p521.key"),
+    include_str!("../../model/x509/fixtures/p521.pem"),
+    include_str!("../../model/x509/fixtures/p521.key"),
 );
 
 #[test]
@@ -126,7 +127,7 @@ fn a_private_key_is_taken_if_it_is_one_strong_and_open() {
 #[test]
 fn a_name_that_is_too_long_for_the_subject_stands_among_the_alternative_names_alone() {
     let key = issue::generate("ecdsa-p256").unwrap();
-    let now = crate::clock::UnixMillis::from_rfc3339("2030-01-01T00:00:00Z").unwrap();
+    let now = argosy_model::clock::UnixMillis::from_rfc3339("2030-01-01T00:00:00Z").unwrap();
     let fits = format!("{}.example.org", "x".repeat(52));
     let long = format!("x{fits}");
     for (names, subject) in [
@@ -213,8 +214,8 @@ fn a_chain_is_taken_in_its_order_in_its_days_with_its_key_and_for_servers() {
         let public = read.facts().unwrap().spki.clone();
         (vec![read], public)
     };
-    let sha1 = pem::certificates(include_str!("../../x509/fixtures/sha1.pem")).unwrap();
-    let now = crate::clock::UnixMillis::from_rfc3339("2030-01-01T00:00:00Z").unwrap();
+    let sha1 = pem::certificates(include_str!("../../model/x509/fixtures/sha1.pem")).unwrap();
+    let now = argosy_model::clock::UnixMillis::from_rfc3339("2030-01-01T00:00:00Z").unwrap();
     let check = |(chain, public): (Vec<Certificate>, Vec<u8>), expected: Option<&str>| match (
         chain::check(&chain, &public, now),
         expected,
@@ -228,7 +229,7 @@ fn a_chain_is_taken_in_its_order_in_its_days_with_its_key_and_for_servers() {
     check(with(&for_both), None);
     check((vec![one.clone(), above.clone(), root.clone()], key(&good)), None);
     check(fixture(RSA.0), None);
-    check(fixture(include_str!("../../x509/fixtures/v1.pem")), None);
+    check(fixture(include_str!("../../model/x509/fixtures/v1.pem")), None);
     // An authority that signed itself needs no signature of another, also an old one.
     check((sha1.clone(), sha1[0].facts().unwrap().spki.clone()), None);
 
@@ -254,7 +255,7 @@ fn a_chain_is_taken_in_its_order_in_its_days_with_its_key_and_for_servers() {
     check(with(&expired), Some("has expired at 2029-12-31"));
     check(with(&early), Some("is not valid before 2030-01-02"));
     check(
-        fixture(include_str!("../../x509/fixtures/sha1-leaf.pem")),
+        fixture(include_str!("../../model/x509/fixtures/sha1-leaf.pem")),
         Some("too weak"),
     );
     check(fixture(WEAK.0), Some("1024 bits"));

@@ -4,10 +4,10 @@
 
 use std::collections::BTreeSet;
 
+use argosy_model::catalog::{ObjectKey, Spec};
 use serde_json::{Value, json};
 
-use crate::admin::{dto, limits};
-use crate::catalog::{ObjectKey, Spec};
+use crate::{dto, limits};
 
 /// What a change does to one object.
 #[derive(Debug, Clone, PartialEq)]

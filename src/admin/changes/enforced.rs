@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_cluster::{NodeId, PeerError};
+use argosy_model::catalog::{Kind, Transaction};
 use futures_util::future::join_all;
 use serde_json::{Map, Value, json};
 use tokio::time::Instant;
 
-use crate::admin::peers::{ENFORCED, EnforcedQuestion, EnforcementReport, decode, encode};
-use crate::admin::{AdminApi, limits};
-use crate::catalog::{Kind, Transaction};
+use crate::peers::{ENFORCED, EnforcedQuestion, EnforcementReport, decode, encode};
+use crate::{AdminApi, limits};
 
 /// What is waited for.
 #[derive(Debug, Clone, Copy)]

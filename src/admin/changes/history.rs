@@ -5,12 +5,12 @@
 use std::collections::BTreeMap;
 
 use argosy_cluster::RowsAsk;
+use argosy_model::catalog::codec::decode_record;
+use argosy_model::catalog::history::{ROW_PREFIX, Record, parse_row_key, row_key};
+use argosy_model::catalog::{Object, ObjectKey, Spec};
 
-use crate::admin::problem::{Problem, ProblemKind};
-use crate::admin::{AdminApi, limits};
-use crate::catalog::codec::decode_record;
-use crate::catalog::history::{ROW_PREFIX, Record, parse_row_key, row_key};
-use crate::catalog::{Object, ObjectKey, Spec};
+use crate::problem::{Problem, ProblemKind};
+use crate::{AdminApi, limits};
 
 /// A record and its place among those of its revision.
 pub type Placed = (u32, Record);
@@ -159,10 +159,10 @@ pub async fn since(api: &AdminApi, revision: u64, only: &[ObjectKey]) -> Result<
                     now: record.after,
                     changed: record.revision,
                 });
-            if found.len() > crate::catalog::limits::STEPS_MAX {
+            if found.len() > argosy_model::catalog::limits::STEPS_MAX {
                 let detail = format!(
                     "more than {} objects were changed after revision {revision}; name objects, or go back in steps",
-                    crate::catalog::limits::STEPS_MAX
+                    argosy_model::catalog::limits::STEPS_MAX
                 );
                 return Err(Problem::new(ProblemKind::TooLarge, detail));
             }

@@ -4,9 +4,9 @@
 
 use serde_json::{Map, Value};
 
-use crate::admin::dto::fields::type_of;
-use crate::admin::dto::schema::restore_nulls;
-use crate::admin::problem::Problem;
+use crate::dto::fields::type_of;
+use crate::dto::schema::restore_nulls;
+use crate::problem::Problem;
 
 /// What an answered object has besides its content.
 const ENVELOPE: [&str; 5] = ["kind", "name", "revision", "changed_by", "changed_at"];

@@ -4,16 +4,16 @@
 
 use std::collections::BTreeMap;
 
+use argosy_model::catalog::{Catalog, Command, ObjectKey, Outcome, Transaction, View};
 use axum::response::Response;
 use http::StatusCode;
 use serde_json::{Value, json};
 
 use super::diff::Difference;
 use super::propose;
-use crate::admin::AdminApi;
-use crate::admin::problem::Problem;
-use crate::admin::security::authn::Caller;
-use crate::catalog::{Catalog, Command, ObjectKey, Outcome, Transaction, View};
+use crate::AdminApi;
+use crate::problem::Problem;
+use crate::security::authn::Caller;
 
 /// What `transaction` would do to each object that it names.
 pub fn differences(view: &View, transaction: &Transaction) -> Vec<Difference> {

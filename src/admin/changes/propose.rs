@@ -6,24 +6,24 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_auth::ssh_algorithms::{self, Unfit};
 use argosy_cluster::{Committed, ProposeError, RequestId};
+use argosy_events::Event;
+use argosy_model::catalog::{
+    Ban, BanTarget, Command, Expected, Kind, ObjectKey, Outcome, Rejection, Service, ServiceKind, Spec, Transaction,
+    View, codec, feature_level,
+};
+use argosy_model::ids::Name;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderValue, StatusCode, header};
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
 use super::enforced::{self, Awaited};
-use crate::admin::problem::{Problem, ProblemKind};
-use crate::admin::request::etag;
-use crate::admin::security::authn::{Caller, SERVICE_NAME};
-use crate::admin::{AdminApi, crypto, limits};
-use crate::auth::ssh_algorithms::{self, Unfit};
-use crate::catalog::{
-    Ban, BanTarget, Command, Expected, Kind, ObjectKey, Outcome, Rejection, Service, ServiceKind, Spec, Transaction,
-    View, codec, feature_level,
-};
-use crate::events::Event;
-use crate::ids::Name;
+use crate::problem::{Problem, ProblemKind};
+use crate::request::etag;
+use crate::security::authn::{Caller, SERVICE_NAME};
+use crate::{AdminApi, crypto, limits};
 
 /// Names a request and what was asked by it, so that a repetition is recognised.
 #[derive(Debug, Clone, Copy)]
@@ -350,7 +350,7 @@ pub fn refused(refusal: &Rejection, transaction: &Transaction) -> Problem {
         current: Some(revision),
     } = refusal
     {
-        let absent = |row: &(crate::catalog::ObjectKey, Expected)| row.0 == *key && row.1 == Expected::Absent;
+        let absent = |row: &(argosy_model::catalog::ObjectKey, Expected)| row.0 == *key && row.1 == Expected::Absent;
         if transaction.expected.iter().any(absent) {
             problem.detail = format!("{key} exists already, at revision {revision}");
         }

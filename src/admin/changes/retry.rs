@@ -5,15 +5,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_model::catalog::{Expected, ObjectKey, Transaction};
 use axum::response::Response;
 use serde_json::{Map, Value};
 
 use super::propose::{self, Change, NewSecret, RequestFingerprint};
-use crate::admin::AdminApi;
-use crate::admin::problem::{Problem, ProblemKind};
-use crate::admin::routes::object::{Wanted, at_once};
-use crate::admin::security::authn::Caller;
-use crate::catalog::{Expected, ObjectKey, Transaction};
+use crate::AdminApi;
+use crate::problem::{Problem, ProblemKind};
+use crate::routes::object::{Wanted, at_once};
+use crate::security::authn::Caller;
 
 /// What a request has left of its tries.
 pub struct Tries {

@@ -2,9 +2,10 @@
 //!
 //! Which objects are touched is left to `history`; the transaction, to `routes::rollback`.
 
-use crate::admin::dto::{check_crl, field_name};
-use crate::catalog::{ObjectKey, Spec};
-use crate::x509::RevocationList;
+use argosy_model::catalog::{ObjectKey, Spec};
+use argosy_model::x509::RevocationList;
+
+use crate::dto::{check_crl, field_name};
 
 /// What a rollback makes of one object.
 #[derive(Debug, Clone, PartialEq)]
@@ -95,12 +96,13 @@ fn without_old_credentials(was: &Spec, now: Option<&Spec>) -> Option<Target> {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use super::*;
-    use crate::catalog::{
+    use argosy_model::catalog::{
         AdminRole, Administrator, Authority, Ban, BanTarget, ClientCertificates, Kind, PasswordHash, Service, Settings,
     };
-    use crate::ids::Name;
-    use crate::x509::testing::{self, Issuer};
+    use argosy_model::ids::Name;
+    use argosy_model::x509::testing::{self, Issuer};
+
+    use super::*;
 
     fn key(kind: Kind) -> ObjectKey {
         ObjectKey {

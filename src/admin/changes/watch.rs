@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_model::catalog::{Kind, ObjectKey, View};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::admin::cluster_handle::ClusterPort;
-use crate::admin::limits;
-use crate::catalog::{Kind, ObjectKey, View};
+use crate::cluster_handle::ClusterPort;
+use crate::limits;
 
 /// How long the two sides of a watch may keep each other waiting.
 #[derive(Debug, Clone, Copy)]
@@ -168,11 +168,12 @@ impl Follower {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use argosy_model::catalog::{Durability, Object, Storage};
+    use argosy_model::clock::UnixMillis;
+    use argosy_model::ids::Name;
+    use argosy_model::units::ByteSize;
+
     use super::*;
-    use crate::catalog::{Durability, Object, Storage};
-    use crate::clock::UnixMillis;
-    use crate::ids::Name;
-    use crate::units::ByteSize;
 
     fn storage(view: &View, name: &str, revision: u64) -> View {
         let mut next = view.clone();
@@ -233,7 +234,7 @@ mod tests {
         let one = storage(&View::default(), "a", 1);
         changes.record(&View::default(), &one);
         let mut nine = storage(&one, "b", 9);
-        nine.deleted = crate::catalog::Deleted::after(8);
+        nine.deleted = argosy_model::catalog::Deleted::after(8);
         changes.record(&one, &nine);
         assert_eq!(changes.since(1).unwrap_err(), TooOld { oldest: 9 });
         assert_eq!(told(&changes, 9), []);

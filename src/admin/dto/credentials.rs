@@ -2,14 +2,14 @@
 
 use std::borrow::Cow;
 
+use argosy_model::catalog::PasswordHash;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer};
 use zeroize::Zeroizing;
 
 use super::{Export, Request};
-use crate::admin::problem::{Problem, ProblemKind};
-use crate::admin::{crypto, limits};
-use crate::catalog::PasswordHash;
+use crate::problem::{Problem, ProblemKind};
+use crate::{crypto, limits};
 
 /// A secret string in a request. It is wiped when dropped.
 #[derive(Default)]
@@ -141,7 +141,7 @@ impl Request<'_> {
             Password::Replace(hash) => Ok(hash),
             Password::New(text) => {
                 self.context.count_expensive()?;
-                crate::auth::hash_password(&text).map(Some).map_err(internal)
+                argosy_auth::hash_password(&text).map(Some).map_err(internal)
             }
         }
     }

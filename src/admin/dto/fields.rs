@@ -3,7 +3,7 @@
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
-use crate::admin::problem::Problem;
+use crate::problem::Problem;
 
 /// A JSON object that is being read. Every field must be taken before [`done`](Self::done).
 pub struct Fields {

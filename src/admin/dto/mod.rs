@@ -20,14 +20,15 @@ use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
 pub use self::kinds::authority::{CrlError, check_crl};
+use argosy_model::catalog::{FieldError, Kind, Object, ObjectKey, Registered, Secret, Spec, View};
+use argosy_model::clock::UnixMillis;
+use argosy_model::ids::Name;
+use argosy_model::schema::{omit_defaults, properties, retain};
+
 use super::cluster_handle::ClusterPort;
 use super::limits;
 use super::problem::{Problem, ProblemKind};
 use super::request::list_query::{Page, Selection, Takes};
-use crate::catalog::{FieldError, Kind, Object, ObjectKey, Registered, Secret, Spec, View};
-use crate::clock::UnixMillis;
-use crate::ids::Name;
-use crate::schema::{omit_defaults, properties, retain};
 
 /// What parsing a spec needs besides its JSON.
 pub struct ParseContext<'a> {
@@ -269,7 +270,10 @@ impl KindApi {
     }
 
     fn extended<T: Extension>() -> Self {
-        let (input, output) = (crate::schema::of::<T::Input>(), crate::schema::of::<T::Output>());
+        let (input, output) = (
+            argosy_model::schema::of::<T::Input>(),
+            argosy_model::schema::of::<T::Output>(),
+        );
         let mut api = Self::new(T::KIND, &input, &output);
         api.filters.extend(T::FILTERS.iter().map(|&(name, takes, test)| Filter {
             name,

@@ -1,11 +1,11 @@
 //! Derives the schemas of requests, responses and patches from the schema of a resource.
 
+use argosy_model::ids::NAME_BYTES_MAX;
+use argosy_model::schema::{for_each_node, is_required, properties};
 use serde_json::{Map, Value, json};
 
 use super::secrets::is_secret;
 use super::validate::keeps_null;
-use crate::ids::NAME_BYTES_MAX;
-use crate::schema::{for_each_node, is_required, properties};
 
 /// Returns the simplified schemas of a request and of a response, given a resource and its extension's fields.
 pub(super) fn combine(resource: &Value, extra_input: &Value, extra_output: &Value) -> (Value, Value) {
@@ -117,9 +117,9 @@ fn loosen(schema: &mut Value) {
 
 /// After a merge patch, puts back the nulls of the fields that would otherwise keep their current value.
 pub fn restore_nulls(schema: &Value, patch: &Value, merged: &mut Value) {
-    let schema = crate::schema::variant(schema, merged);
+    let schema = argosy_model::schema::variant(schema, merged);
     for (name, value) in patch.as_object().into_iter().flatten() {
-        let (Some(field), Value::Object(merged)) = (crate::schema::member(schema, name), &mut *merged) else {
+        let (Some(field), Value::Object(merged)) = (argosy_model::schema::member(schema, name), &mut *merged) else {
             continue;
         };
         if value.is_null() && keeps_null(field) {

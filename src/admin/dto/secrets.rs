@@ -1,12 +1,12 @@
 //! Seals the [`Secret`] fields of a request, and hides them in a response.
 
+use argosy_model::catalog::Secret;
+use argosy_model::schema::{for_each_node, is_required, member, omit_defaults, properties, retain, variant};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
 use super::join;
-use crate::admin::problem::Problem;
-use crate::catalog::Secret;
-use crate::schema::{for_each_node, is_required, member, omit_defaults, properties, retain, variant};
+use crate::problem::Problem;
 
 /// Encrypts a plaintext.
 type Seal<'a> = &'a dyn Fn(&[u8]) -> Result<Secret, Problem>;
@@ -169,7 +169,13 @@ mod tests {
     /// Returns the stored form of `input`. "Sealing" keeps the plaintext, so that tests can tell secrets apart.
     fn put(mut input: Value, current: &Value) -> Result<Value, Problem> {
         let seal = |plaintext: &[u8]| Ok(Secret::new(plaintext.to_vec()));
-        seal_all(&crate::schema::of::<Webhook>(), &mut input, current, "spec", &seal)?;
+        seal_all(
+            &argosy_model::schema::of::<Webhook>(),
+            &mut input,
+            current,
+            "spec",
+            &seal,
+        )?;
         Ok(json!(Webhook::deserialize(input).unwrap()))
     }
 
@@ -208,7 +214,7 @@ mod tests {
     #[test]
     fn a_response_shows_only_whether_an_optional_secret_is_set() {
         let mut shown = sample();
-        redact(&crate::schema::of::<Webhook>(), &mut shown);
+        redact(&argosy_model::schema::of::<Webhook>(), &mut shown);
         let targets = json!([{ "url": "a", "key_set": true }, { "url": "b", "key_set": true }]);
         assert_eq!(shown, json!({ "proxy": { "password_set": true }, "targets": targets }));
     }

@@ -5,19 +5,19 @@
 use std::fmt::Display;
 use std::str::FromStr;
 
+use argosy_model::catalog::fields::pattern::{Scope, Syntax};
+use argosy_model::catalog::{Network, Pattern};
+use argosy_model::clock::UnixMillis;
+use argosy_model::ids::Name;
+use argosy_model::path::VirtualPath;
+use argosy_model::schema::{is_required, member, properties, type_name, variant};
+use argosy_model::units::{ByteSize, TimeSpan};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use super::fields::type_of;
 use super::join;
-use crate::admin::problem::Problem;
-use crate::catalog::pattern::{Scope, Syntax};
-use crate::catalog::{Network, Pattern};
-use crate::clock::UnixMillis;
-use crate::ids::Name;
-use crate::path::VirtualPath;
-use crate::schema::{is_required, member, properties, type_name, variant};
-use crate::units::{ByteSize, TimeSpan};
+use crate::problem::Problem;
 
 /// Validates `value`, and removes its read-only fields and the nulls that stand for "use the default".
 pub(super) fn check(schema: &Value, value: &mut Value, path: &str) -> Result<(), Problem> {

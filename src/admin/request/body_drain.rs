@@ -14,7 +14,7 @@ use http_body_util::BodyExt;
 use hyper::body::{Body as _, Frame, Incoming, SizeHint};
 use parking_lot::Mutex;
 
-use crate::admin::limits::{UNREAD_BYTES_MAX, UNREAD_DEADLINE};
+use crate::limits::{UNREAD_BYTES_MAX, UNREAD_DEADLINE};
 
 /// Where a body that nobody read to its end comes back to.
 pub struct Unread {

@@ -2,10 +2,10 @@
 //!
 //! Whether a precondition holds is decided when the change is applied, not here.
 
+use argosy_model::catalog::Expected;
 use http::{HeaderMap, HeaderName, header};
 
-use crate::admin::problem::{Problem, ProblemKind};
-use crate::catalog::Expected;
+use crate::problem::{Problem, ProblemKind};
 
 /// The ETag of an object whose last change is `revision`.
 pub fn of(revision: u64) -> String {

@@ -2,12 +2,12 @@
 //!
 //! Which filters a kind has is left to `shapes`; what is read, to the routes.
 
+use argosy_model::ids::Name;
 use serde_json::Value;
 
 use super::query::{Consistency, ReadQuery};
-use crate::admin::limits;
-use crate::admin::problem::{Problem, ProblemKind};
-use crate::ids::Name;
+use crate::limits;
+use crate::problem::{Problem, ProblemKind};
 
 /// What a filter takes as its value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_cluster::RequestId;
+use argosy_model::catalog::View;
+use argosy_model::ids::Name;
 use axum::body::Body;
 use axum::extract::{FromRequest, FromRequestParts, Query, Request};
 use bytes::Bytes;
@@ -14,12 +16,10 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::admin::changes::propose::RequestFingerprint;
-use crate::admin::problem::{Problem, ProblemKind};
-use crate::admin::security::authn::Caller;
-use crate::admin::{AdminApi, crypto, limits};
-use crate::catalog::View;
-use crate::ids::Name;
+use crate::changes::propose::RequestFingerprint;
+use crate::problem::{Problem, ProblemKind};
+use crate::security::authn::Caller;
+use crate::{AdminApi, crypto, limits};
 
 /// How fresh a read must be.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]

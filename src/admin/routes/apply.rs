@@ -11,22 +11,22 @@
 
 use std::collections::BTreeSet;
 
+use argosy_model::catalog::limits::STEPS_MAX;
+use argosy_model::catalog::{Expected, Kind, ObjectKey, Transaction, View};
+use argosy_model::ids::Name;
 use axum::response::Response;
 use axum::routing::post;
 use serde_json::Value;
 
 use super::Route;
 use super::object::{Wanted, build, read_only, take};
-use crate::admin::changes::plan;
-use crate::admin::changes::propose::{self, Change};
-use crate::admin::dto::fields::Fields;
-use crate::admin::dto::schema;
-use crate::admin::openapi::{self, Doc, named};
-use crate::admin::problem::{Problem, ProblemKind};
-use crate::admin::request::query::{Options, PlanQuery, Write};
-use crate::catalog::limits::STEPS_MAX;
-use crate::catalog::{Expected, Kind, ObjectKey, Transaction, View};
-use crate::ids::Name;
+use crate::changes::plan;
+use crate::changes::propose::{self, Change};
+use crate::dto::fields::Fields;
+use crate::dto::schema;
+use crate::openapi::{self, Doc, DocExt, named};
+use crate::problem::{Problem, ProblemKind};
+use crate::request::query::{Options, PlanQuery, Write};
 
 /// Its route.
 pub fn routes() -> Vec<Route> {

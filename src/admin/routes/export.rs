@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use argosy_model::catalog::{AdminRole, Kind, Object, ObjectKey, Secret, Spec};
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
@@ -15,14 +16,13 @@ use serde_json::{Value, json};
 
 use super::Route;
 use super::apply::parse_key;
-use crate::admin::changes::propose;
-use crate::admin::openapi::{Doc, fields, list, of_type};
-use crate::admin::problem::{Problem, ProblemKind};
-use crate::admin::request::list_query;
-use crate::admin::request::query::{self, Consistency, Options, ReadQuery};
-use crate::admin::security::authn::Caller;
-use crate::admin::{AdminApi, dto, limits};
-use crate::catalog::{AdminRole, Kind, Object, ObjectKey, Secret, Spec};
+use crate::changes::propose;
+use crate::openapi::{Doc, DocExt, fields, list, of_type};
+use crate::problem::{Problem, ProblemKind};
+use crate::request::list_query;
+use crate::request::query::{self, Consistency, Options, ReadQuery};
+use crate::security::authn::Caller;
+use crate::{AdminApi, dto, limits};
 
 /// Its route.
 pub fn routes() -> Vec<Route> {

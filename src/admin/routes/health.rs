@@ -9,9 +9,9 @@ use http::{StatusCode, header};
 use serde_json::json;
 
 use super::Route;
-use crate::admin::AdminApi;
-use crate::admin::changes::propose;
-use crate::admin::openapi::{Doc, fields, list, of_type};
+use crate::AdminApi;
+use crate::changes::propose;
+use crate::openapi::{Doc, fields, list, of_type};
 
 /// Its routes.
 pub fn routes() -> Vec<Route> {

@@ -4,6 +4,9 @@
 
 use std::sync::Arc;
 
+use argosy_model::catalog::history::Record;
+use argosy_model::catalog::{Kind, ObjectKey, Spec};
+use argosy_model::ids::Name;
 use axum::extract::State;
 use axum::response::Response;
 use axum::routing::get;
@@ -12,18 +15,15 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Route;
-use crate::admin::changes::diff::Difference;
-use crate::admin::changes::history::{self, Placed};
-use crate::admin::changes::propose;
-use crate::admin::dto::{self, schema};
-use crate::admin::openapi::{Doc, fields, list, named, of_type};
-use crate::admin::problem::{Problem, ProblemKind};
-use crate::admin::request::list_query::{self, Glob};
-use crate::admin::request::query::{Options, PathPart};
-use crate::admin::{AdminApi, limits};
-use crate::catalog::history::Record;
-use crate::catalog::{Kind, ObjectKey, Spec};
-use crate::ids::Name;
+use crate::changes::diff::Difference;
+use crate::changes::history::{self, Placed};
+use crate::changes::propose;
+use crate::dto::{self, schema};
+use crate::openapi::{Doc, DocExt, fields, list, named, of_type};
+use crate::problem::{Problem, ProblemKind};
+use crate::request::list_query::{self, Glob};
+use crate::request::query::{Options, PathPart};
+use crate::{AdminApi, limits};
 
 /// Its routes.
 pub fn routes() -> Vec<Route> {
@@ -195,7 +195,7 @@ async fn revision_read(
 }
 
 fn object(record: &Record) -> Value {
-    let spec = |object: &Option<crate::catalog::Object<Spec>>| object.as_ref().map(|object| object.spec.clone());
+    let spec = |object: &Option<argosy_model::catalog::Object<Spec>>| object.as_ref().map(|object| object.spec.clone());
     let difference = Difference::of(
         record.key.clone(),
         spec(&record.before).as_ref(),

@@ -7,6 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_cluster::{NodeError, NodeId, RequestId};
+use argosy_events::Event;
+use argosy_model::catalog::{AdminRole, Object, Spec};
+use argosy_model::units::TimeSpan;
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
@@ -18,18 +21,15 @@ use serde_json::{Map, Value, json};
 
 use super::Route;
 use super::status::{member, name_of};
-use crate::admin::changes::propose::{self, RequestFingerprint};
-use crate::admin::dto::fields::Fields;
-use crate::admin::dto::schema;
-use crate::admin::openapi::{Doc, fields, list, of_type};
-use crate::admin::problem::{Problem, ProblemKind};
-use crate::admin::request::list_query::{self, Glob};
-use crate::admin::request::query::{self, Options, PathPart};
-use crate::admin::security::authn::Caller;
-use crate::admin::{AdminApi, crypto, limits, reseal};
-use crate::catalog::{AdminRole, Object, Spec};
-use crate::events::Event;
-use crate::units::TimeSpan;
+use crate::changes::propose::{self, RequestFingerprint};
+use crate::dto::fields::Fields;
+use crate::dto::schema;
+use crate::openapi::{Doc, DocExt, fields, list, of_type};
+use crate::problem::{Problem, ProblemKind};
+use crate::request::list_query::{self, Glob};
+use crate::request::query::{self, Options, PathPart};
+use crate::security::authn::Caller;
+use crate::{AdminApi, crypto, limits, reseal};
 
 /// Its routes.
 pub fn routes() -> Vec<Route> {

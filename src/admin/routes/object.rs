@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use argosy_model::catalog::{AdminRole, Expected, Kind, ObjectKey, Spec, Transaction, View};
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
@@ -11,19 +12,18 @@ use http::{HeaderMap, HeaderValue, StatusCode, header};
 use serde_json::{Map, Value, json};
 
 use super::Route;
-use crate::admin::changes::merge;
-use crate::admin::changes::propose::{self, Change, NewSecret};
-use crate::admin::changes::retry::Tries;
-use crate::admin::dto::fields::Fields;
-use crate::admin::dto::{self, Built, ParseContext, schema};
-use crate::admin::openapi::{self, Doc, named};
-use crate::admin::problem::{Problem, ProblemKind};
-use crate::admin::request::etag;
-use crate::admin::request::list_query::Selection;
-use crate::admin::request::query::{self, Options, PathPart, ReadQuery, WriteQuery};
-use crate::admin::security::authn::Caller;
-use crate::admin::{AdminApi, limits};
-use crate::catalog::{AdminRole, Expected, Kind, ObjectKey, Spec, Transaction, View};
+use crate::changes::merge;
+use crate::changes::propose::{self, Change, NewSecret};
+use crate::changes::retry::Tries;
+use crate::dto::fields::Fields;
+use crate::dto::{self, Built, ParseContext, schema};
+use crate::openapi::{self, Doc, DocExt, named};
+use crate::problem::{Problem, ProblemKind};
+use crate::request::etag;
+use crate::request::list_query::Selection;
+use crate::request::query::{self, Options, PathPart, ReadQuery, WriteQuery};
+use crate::security::authn::Caller;
+use crate::{AdminApi, limits};
 
 /// Its routes: five a kind.
 pub fn routes() -> Vec<Route> {

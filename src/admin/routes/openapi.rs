@@ -7,7 +7,7 @@ use axum::routing::get;
 use http::header;
 
 use super::Route;
-use crate::admin::openapi::{self, Doc, of_type};
+use crate::openapi::{self, Doc, of_type};
 
 /// Its route.
 pub fn routes() -> Vec<Route> {

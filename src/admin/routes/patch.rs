@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use argosy_model::catalog::{Expected, Kind, ObjectKey, Transaction};
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
@@ -12,14 +13,13 @@ use axum::response::Response;
 use http::{HeaderMap, header};
 
 use super::object::{Wanted, build, take};
-use crate::admin::changes::merge;
-use crate::admin::changes::retry::Tries;
-use crate::admin::problem::{Problem, ProblemKind};
-use crate::admin::request::etag;
-use crate::admin::request::query::{self, Options, PathPart, WriteQuery};
-use crate::admin::security::authn::Caller;
-use crate::admin::{AdminApi, dto, limits};
-use crate::catalog::{Expected, Kind, ObjectKey, Transaction};
+use crate::changes::merge;
+use crate::changes::retry::Tries;
+use crate::problem::{Problem, ProblemKind};
+use crate::request::etag;
+use crate::request::query::{self, Options, PathPart, WriteQuery};
+use crate::security::authn::Caller;
+use crate::{AdminApi, dto, limits};
 
 /// The media types of a patch.
 pub const MEDIA_TYPES: [&str; 2] = ["application/merge-patch+json", "application/json"];

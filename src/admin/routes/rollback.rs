@@ -7,6 +7,8 @@
 //! What is taken from the past, and what never by itself, stands in `admin::rollback`.
 
 use argosy_cluster::NodeError;
+use argosy_model::catalog::limits::STEPS_MAX;
+use argosy_model::catalog::{Expected, Object, ObjectKey, Secret, Spec, Transaction};
 use axum::response::Response;
 use axum::routing::post;
 use http::StatusCode;
@@ -14,18 +16,16 @@ use serde_json::{Map, Value, json};
 
 use super::Route;
 use super::apply::key;
-use crate::admin::changes::history::{self, Since};
-use crate::admin::changes::retry::Tries;
-use crate::admin::changes::rollback::target;
-use crate::admin::changes::{plan, propose};
-use crate::admin::dto::fields::Fields;
-use crate::admin::dto::schema;
-use crate::admin::openapi::{self, Doc, named, of_type};
-use crate::admin::problem::{Problem, ProblemKind};
-use crate::admin::request::query::{Options, PlanQuery, Write};
-use crate::admin::{AdminApi, limits};
-use crate::catalog::limits::STEPS_MAX;
-use crate::catalog::{Expected, Object, ObjectKey, Secret, Spec, Transaction};
+use crate::changes::history::{self, Since};
+use crate::changes::retry::Tries;
+use crate::changes::rollback::target;
+use crate::changes::{plan, propose};
+use crate::dto::fields::Fields;
+use crate::dto::schema;
+use crate::openapi::{self, Doc, DocExt, named, of_type};
+use crate::problem::{Problem, ProblemKind};
+use crate::request::query::{Options, PlanQuery, Write};
+use crate::{AdminApi, limits};
 
 /// Its route.
 pub fn routes() -> Vec<Route> {

@@ -3,6 +3,9 @@
 use std::sync::Arc;
 
 use argosy_cluster::{Member, NodeId, PeerError};
+use argosy_events::Event;
+use argosy_model::catalog::AdminRole;
+use argosy_model::ids::SessionId;
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
@@ -14,19 +17,14 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::Route;
-use crate::admin::changes::propose;
-use crate::admin::openapi::{Doc, fields, list, of_type};
-use crate::admin::peers::{
-    self, CLOSE_SESSION, CloseAnswer, CloseQuestion, SESSIONS, SessionsAnswer, SessionsQuestion,
-};
-use crate::admin::problem::{Problem, ProblemKind};
-use crate::admin::request::list_query;
-use crate::admin::request::query::{Options, PathPart};
-use crate::admin::security::authn::Caller;
-use crate::admin::{AdminApi, limits};
-use crate::catalog::AdminRole;
-use crate::events::Event;
-use crate::ids::SessionId;
+use crate::changes::propose;
+use crate::openapi::{Doc, DocExt, fields, list, of_type};
+use crate::peers::{self, CLOSE_SESSION, CloseAnswer, CloseQuestion, SESSIONS, SessionsAnswer, SessionsQuestion};
+use crate::problem::{Problem, ProblemKind};
+use crate::request::list_query;
+use crate::request::query::{Options, PathPart};
+use crate::security::authn::Caller;
+use crate::{AdminApi, limits};
 
 /// Its routes.
 pub fn routes() -> Vec<Route> {

@@ -11,10 +11,10 @@ use serde_json::{Value, json};
 
 use super::Route;
 use super::session::{Asked, ask};
-use crate::admin::AdminApi;
-use crate::admin::changes::propose;
-use crate::admin::openapi::{Doc, fields, list, of_type};
-use crate::admin::peers::{ENFORCED, EnforcedQuestion, EnforcementReport};
+use crate::AdminApi;
+use crate::changes::propose;
+use crate::openapi::{Doc, fields, list, of_type};
+use crate::peers::{ENFORCED, EnforcedQuestion, EnforcementReport};
 
 /// Its route.
 pub fn routes() -> Vec<Route> {

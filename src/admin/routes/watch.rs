@@ -13,6 +13,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use argosy_model::catalog::apply::authority;
+use argosy_model::catalog::{AdminRole, Kind, ObjectKey};
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
@@ -25,16 +27,14 @@ use serde_json::{Value, json};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 
 use super::Route;
-use crate::admin::changes::history;
-use crate::admin::changes::watch::{Changes, TooOld};
-use crate::admin::connection::Stopping;
-use crate::admin::openapi::{Doc, of_type};
-use crate::admin::problem::{Problem, ProblemKind};
-use crate::admin::request::query::{self, Options, ReadQuery};
-use crate::admin::security::authn::Caller;
-use crate::admin::{AdminApi, dto, limits};
-use crate::catalog::apply::authority;
-use crate::catalog::{AdminRole, Kind, ObjectKey};
+use crate::changes::history;
+use crate::changes::watch::{Changes, TooOld};
+use crate::connection::Stopping;
+use crate::openapi::{Doc, of_type};
+use crate::problem::{Problem, ProblemKind};
+use crate::request::query::{self, Options, ReadQuery};
+use crate::security::authn::Caller;
+use crate::{AdminApi, dto, limits};
 
 /// Its route.
 pub fn routes() -> Vec<Route> {

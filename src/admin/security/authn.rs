@@ -6,19 +6,19 @@ use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use argosy_events::{AdminRequest, Event, EventOutcome};
+use argosy_model::catalog::apply::authority;
+use argosy_model::catalog::{Actor, AdminRole, ApiToken, Denial, Latest, ObjectMap};
+use argosy_model::ids::Name;
 use axum::extract::{MatchedPath, Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, HeaderValue, header};
 
 use super::route_authz::{self, Needs};
-use crate::admin::crypto::{TOKEN_PREFIX, sha256};
-use crate::admin::problem::{Problem, ProblemKind};
-use crate::admin::{AdminApi, limits};
-use crate::catalog::apply::authority;
-use crate::catalog::{Actor, AdminRole, ApiToken, Denial, Latest, ObjectMap};
-use crate::events::{AdminRequest, Event, EventOutcome};
-use crate::ids::Name;
+use crate::crypto::{TOKEN_PREFIX, sha256};
+use crate::problem::{Problem, ProblemKind};
+use crate::{AdminApi, limits};
 
 /// What events and metrics call the admin API.
 pub const SERVICE_NAME: &str = "admin";

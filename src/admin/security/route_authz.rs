@@ -4,8 +4,8 @@
 
 use std::sync::LazyLock;
 
-use crate::catalog::AdminRole::{Operator, Owner, Viewer};
-use crate::catalog::{AdminRole, Kind};
+use argosy_model::catalog::AdminRole::{self, Operator, Owner, Viewer};
+use argosy_model::catalog::Kind;
 
 /// Who may use a route.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,7 +82,7 @@ mod tests {
     fn every_route_has_a_row_and_every_row_a_route() {
         let rows: BTreeSet<_> = table().iter().map(|row| (row.0, row.1.clone())).collect();
         assert_eq!(rows.len(), table().len(), "a row stands twice");
-        let routes: BTreeSet<_> = crate::admin::routes::all()
+        let routes: BTreeSet<_> = crate::routes::all()
             .into_iter()
             .map(|route| (route.method, route.path))
             .collect();

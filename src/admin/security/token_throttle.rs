@@ -8,18 +8,18 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_model::clock::UnixMillis;
+use argosy_net::LogLimiter;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use crate::admin::limits;
-use crate::clock::UnixMillis;
-use crate::listener::LogLimiter;
+use crate::limits;
 
 /// The failures that are remembered.
 pub struct Failures {
     by_address: Mutex<HashMap<IpAddr, (u32, UnixMillis)>>,
     /// Places for those whose refusal waits.
-    pub(in crate::admin) delayed: Arc<Semaphore>,
+    pub(crate) delayed: Arc<Semaphore>,
     /// Which of them are recorded.
     pub flood: LogLimiter,
 }

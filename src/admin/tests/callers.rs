@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use argosy_events::Journal;
+use argosy_model::catalog::Kind;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::admin::routes;
-use crate::admin::security::route_authz;
-use crate::catalog::Kind;
-use crate::events::Journal;
+use crate::routes;
+use crate::security::route_authz;
 
 #[tokio::test]
 async fn every_route_is_refused_without_and_with_a_foreign_credential() {
@@ -61,8 +61,9 @@ async fn every_route_is_refused_without_and_with_a_foreign_credential() {
 
 #[tokio::test]
 async fn a_role_may_what_the_table_says_and_no_more() {
-    use crate::admin::security::route_authz::Needs;
-    use crate::catalog::AdminRole;
+    use argosy_model::catalog::AdminRole;
+
+    use crate::security::route_authz::Needs;
     let node = Node::new();
     for role in [AdminRole::Viewer, AdminRole::Operator, AdminRole::Owner] {
         let token = administrator(&node, role.as_str(), role.as_str()).await;
@@ -276,17 +277,17 @@ async fn what_is_done_outside_the_catalog_is_judged_by_a_confirmed_state() {
     let node = Node::new();
     let token = administrator(&node, "anna", "owner").await;
     let row = node.cluster.view().api_tokens.get("anna").unwrap().spec.clone();
-    let actor = |secret_hash| crate::catalog::Actor::Administrator {
+    let actor = |secret_hash| argosy_model::catalog::Actor::Administrator {
         name: row.administrator.name().clone(),
-        token: crate::ids::Name::parse("anna").unwrap(),
+        token: argosy_model::ids::Name::parse("anna").unwrap(),
         secret_hash,
     };
-    let caller = |secret_hash| crate::admin::security::authn::Caller {
+    let caller = |secret_hash| crate::security::authn::Caller {
         actor: actor(secret_hash),
-        role: crate::catalog::AdminRole::Owner,
+        role: argosy_model::catalog::AdminRole::Owner,
         origin: Origin::Remote("192.0.2.9:50000".parse().unwrap()),
     };
-    let owner = crate::catalog::AdminRole::Owner;
+    let owner = argosy_model::catalog::AdminRole::Owner;
     assert!(caller(row.secret_hash).confirm(&node.api, owner).await.is_ok());
     let rotated = caller([9; 32]).confirm(&node.api, owner).await.unwrap_err();
     assert!(rotated.detail.contains("was replaced"), "{}", rotated.detail);

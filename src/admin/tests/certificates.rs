@@ -1,13 +1,13 @@
 //! Certificates and authorities through the API: what is refused, what an export says of keys, and what a rollback needs
 //! of them.
 
+use argosy_model::x509::{Certificate, RevocationList, testing};
 use rcgen::{BasicConstraints, IsCa, date_time_ymd};
 use serde_json::json;
 
 use super::*;
-use crate::admin::certificates::issue::{self, Wanted};
-use crate::admin::certificates::pem;
-use crate::x509::{Certificate, RevocationList, testing};
+use crate::certificates::issue::{self, Wanted};
+use crate::certificates::pem;
 
 /// A certificate as somebody brings it, with its key.
 fn brought(node: &Node) -> Value {
@@ -120,7 +120,7 @@ async fn a_rollback_to_a_certificate_is_refused_once_its_key_cannot_be_opened() 
 async fn a_certificate_that_is_wrong_is_refused_with_its_field_and_changes_nothing() {
     let node = Node::new();
     let (one, other) = (brought(&node), brought(&node));
-    let weak = include_str!("../../x509/fixtures/weak.key");
+    let weak = include_str!("../../model/x509/fixtures/weak.key");
     for (spec, field, word) in [
         (
             json!({ "chain": one["chain"], "private": other["private"] }),

@@ -1,14 +1,14 @@
 //! The history, differences, going back, plans and exports.
 
+use argosy_model::clock::UnixMillis;
+use argosy_model::x509::testing;
 use russh::keys::key::safe_rng;
 use russh::keys::ssh_key::certificate::{Builder, CertType};
 use russh::keys::{Algorithm, PrivateKey, PublicKey};
 use serde_json::json;
 
 use super::*;
-use crate::admin::certificates::pem;
-use crate::clock::UnixMillis;
-use crate::x509::testing;
+use crate::certificates::pem;
 
 async fn get(node: &Node, path: &str) -> Value {
     let answer = node.ask("GET", &format!("/api/v1/{path}"), &[], "").await;
@@ -177,7 +177,7 @@ async fn a_rollback_brings_back_what_was_but_no_credential_unless_told() {
 async fn a_ban_that_the_cluster_made_is_not_said_to_have_been_there_before_it_and_is_not_gone_back_on() {
     let node = with_past().await;
     let before = node.cluster.view().revision;
-    for number in 0..=crate::catalog::limits::HISTORY_BANS_MAX {
+    for number in 0..=argosy_model::catalog::limits::HISTORY_BANS_MAX {
         ban(&node, number).await;
     }
     // The row that tells of it is gone.
@@ -278,10 +278,10 @@ async fn an_export_applied_elsewhere_gives_the_same_catalog() {
     let applied = post(&other, "apply", &whole).await;
     assert_eq!(applied.status, 200, "{}", applied.text);
     let (here, there) = (node.cluster.view(), other.cluster.view());
-    let carol = |view: &crate::catalog::View| view.accounts.get("carol").unwrap().spec.clone();
+    let carol = |view: &argosy_model::catalog::View| view.accounts.get("carol").unwrap().spec.clone();
     assert_eq!(carol(&here), carol(&there));
     assert_eq!(carol(&there).password_state.former.len(), 1);
-    let public = |view: &crate::catalog::View| view.host_keys.get("main").unwrap().spec.public.clone();
+    let public = |view: &argosy_model::catalog::View| view.host_keys.get("main").unwrap().spec.public.clone();
     assert_eq!(public(&here), public(&there));
     assert_eq!(
         get(&other, "export?with_credentials=true").await["objects"],
@@ -323,7 +323,7 @@ async fn a_password_that_was_removed_goes_with_an_export_from_where_it_still_is(
 #[tokio::test]
 async fn a_password_hash_is_taken_over_from_owners_only_and_at_a_bounded_cost() {
     let node = Node::new();
-    let hash = crate::auth::hash_password("correct horse").unwrap().0;
+    let hash = argosy_auth::hash_password("correct horse").unwrap().0;
     let token = administrator(&node, "otto", "operator").await;
     let body = spec(&json!({ "password_hash": hash }));
     let request = http::Request::put("/api/v1/accounts/a").header("authorization", format!("Bearer {token}"));

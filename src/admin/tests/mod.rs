@@ -1,5 +1,6 @@
 //! The API as a whole, over the real catalog.
 
+mod access;
 mod callers;
 mod certificates;
 mod history;
@@ -15,14 +16,14 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use argosy_cluster::RequestId;
+use argosy_model::catalog::{Actor, Ban, BanTarget, Command, Kind, ObjectKey, Outcome, Spec, Transaction};
+use argosy_model::ids::Name;
 use serde_json::{Value, json};
 
 use super::cluster_handle::ClusterPort;
 use super::limits;
 use super::security::authn::Origin;
 use super::testing::{Answer, Node};
-use crate::catalog::{Actor, Ban, BanTarget, Command, Kind, ObjectKey, Outcome, Spec, Transaction};
-use crate::ids::Name;
 
 const ID: &str = "00112233445566778899aabbccddeeff";
 

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use argosy_cluster::{NodeId, PeerService};
+use argosy_events::Journal;
+use argosy_model::ids::SessionId;
+use argosy_session::{Registered, testing};
 use futures_util::FutureExt;
 use serde_json::json;
 
 use super::*;
-use crate::admin::peers::{self, EnforcementReport, SessionsAnswer};
-use crate::events::Journal;
-use crate::ids::SessionId;
-use crate::session::{Registered, testing};
+use crate::peers::{self, EnforcementReport, SessionsAnswer};
 
 fn session(node: &Node, id: u128) -> Registered {
     node.registry.register(SessionId(id), testing::new()).unwrap()

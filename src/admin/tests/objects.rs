@@ -3,17 +3,17 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use argosy_events::Journal;
+use argosy_model::catalog::{AdminRole, Expected};
 use serde_json::{Value, json};
 
 use super::*;
-use crate::admin::changes::propose::RequestFingerprint;
-use crate::admin::changes::retry::Tries;
-use crate::admin::dto::Built;
-use crate::admin::problem::ProblemKind;
-use crate::admin::routes::object::take;
-use crate::admin::security::authn::Caller;
-use crate::catalog::{AdminRole, Expected};
-use crate::events::Journal;
+use crate::changes::propose::RequestFingerprint;
+use crate::changes::retry::Tries;
+use crate::dto::Built;
+use crate::problem::ProblemKind;
+use crate::routes::object::take;
+use crate::security::authn::Caller;
 
 #[tokio::test]
 async fn an_object_is_made_read_listed_changed_and_deleted() {
@@ -253,7 +253,7 @@ async fn the_same_request_is_made_once_though_time_and_salts_differ() {
     assert_eq!(first.status, 200, "{}", first.text);
     let hash = || node.cluster.view().accounts.get("a").unwrap().spec.password.clone();
     let before = hash();
-    node.clock.set(crate::clock::UnixMillis(1_900_000_000_000));
+    node.clock.set(argosy_model::clock::UnixMillis(1_900_000_000_000));
     assert_eq!(put(json!({ "password": "correct horse" })).await.body, first.body);
     assert_eq!(hash(), before);
     problem(

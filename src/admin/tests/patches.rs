@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use argosy_model::catalog::{Service, SshPolicy};
 use serde_json::json;
 
 use super::*;
-use crate::catalog::{Service, SshPolicy};
 
 async fn patch(node: &Node, path: &str, headers: &[&str], spec: &Value) -> Answer {
     let body = json!({ "spec": spec }).to_string();
@@ -128,7 +128,7 @@ async fn a_patch_is_made_to_the_revision_that_it_names_or_to_whatever_is_there()
 async fn patches_at_the_same_time_are_tried_again_and_only_what_is_answered_as_refused_is_told_so() {
     let mut node = Node::new();
     let folder = tempfile::tempdir().unwrap();
-    let journal = crate::events::Journal::open(folder.path(), "node-1", node.clock.clone()).unwrap();
+    let journal = argosy_events::Journal::open(folder.path(), "node-1", node.clock.clone()).unwrap();
     Arc::get_mut(&mut node.api).unwrap().journal = journal.clone();
     node.put("accounts/alice", json!({})).await;
     // Twenty at the same time: each is made to what the one before it left.

@@ -216,7 +216,7 @@ async fn a_watch_goes_on_past_bans_that_came_and_went_as_long_as_that_is_told() 
     Watch::told(watch.next().await, "delete", Some(ended), "auto-0");
     drop(watch);
 
-    for number in 1..=crate::catalog::limits::HISTORY_BANS_MAX {
+    for number in 1..=argosy_model::catalog::limits::HISTORY_BANS_MAX {
         ban(&node, number).await;
     }
     let Err(answer) = Watch::open(&node, &format!("?from={from}"), &[]).await else {
@@ -280,7 +280,7 @@ async fn a_watch_with_much_to_tell_ends_when_its_token_does_and_not_when_all_is_
 /// A node whose watches beat often and wait for a reader as long as it is told.
 fn impatient(send_deadline: Duration) -> Node {
     let mut node = Node::new();
-    Arc::get_mut(&mut node.api).unwrap().watch_pace = crate::admin::changes::watch::Pace {
+    Arc::get_mut(&mut node.api).unwrap().watch_pace = crate::changes::watch::Pace {
         heartbeat: Duration::from_millis(1),
         send_deadline,
     };

@@ -10,6 +10,10 @@
 
 use std::net::IpAddr;
 
+use argosy_model::catalog::{Account, Authority, AuthorityKind, View};
+use argosy_model::clock::UnixMillis;
+use argosy_model::ids::Name;
+use argosy_session::CertifiedKey;
 use ipnet::IpNet;
 use russh::keys::ssh_key::certificate::CertType;
 use russh::keys::{Algorithm, Certificate, HashAlg, PublicKey};
@@ -17,10 +21,6 @@ use russh::keys::{Algorithm, Certificate, HashAlg, PublicKey};
 use super::AuthError;
 use super::keys::{self, SshKeyError};
 use super::limits::{CERTIFICATE_PRINCIPALS_MAX, CERTIFICATE_TEXT_BYTES_MAX, PRINCIPALS_TOLD_MAX};
-use crate::catalog::{Account, Authority, AuthorityKind, View};
-use crate::clock::UnixMillis;
-use crate::ids::Name;
-use crate::session::CertifiedKey;
 
 /// An unacceptable signature on an OpenSSH certificate. The message follows a field name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

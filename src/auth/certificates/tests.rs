@@ -1,16 +1,16 @@
 use std::sync::Arc;
 
+use argosy_model::catalog::Service;
+use argosy_model::catalog::testing::object;
+use argosy_model::ids::SessionId;
+use argosy_session::{CloseReason, Credential, NewSession, Principal, Registry};
 use russh::keys::PrivateKey;
 use russh::keys::key::safe_rng;
 use russh::keys::ssh_key::certificate::Builder;
 
 use super::*;
-use crate::auth::revalidate::revalidate_session;
-use crate::auth::tests::World;
-use crate::catalog::Service;
-use crate::catalog::testing::object;
-use crate::ids::SessionId;
-use crate::session::{CloseReason, Credential, NewSession, Principal, Registry};
+use crate::revalidate::revalidate_session;
+use crate::tests::World;
 
 const HERE: &str = "192.0.2.1";
 const NOW: u64 = 2_000_000_000;

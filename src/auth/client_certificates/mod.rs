@@ -10,13 +10,14 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use argosy_model::catalog::{Account, Authority, AuthorityKind, ClientCertificates, Service, View};
+use argosy_model::clock::UnixMillis;
+use argosy_model::ids::Name;
+use argosy_model::x509::{Certificate, ClientCertificate, is_taken_back};
+use argosy_session::{Credential, Principal};
+
 use super::methods::admitted;
 use super::{AuthError, Authenticator};
-use crate::catalog::{Account, Authority, AuthorityKind, ClientCertificates, Service, View};
-use crate::clock::UnixMillis;
-use crate::ids::Name;
-use crate::session::{Credential, Principal};
-use crate::x509::{Certificate, ClientCertificate, is_taken_back};
 
 impl Authenticator {
     /// Whose the certificates are that a client has shown in a handshake of `service`, its own first; judged by the

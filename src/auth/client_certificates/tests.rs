@@ -1,14 +1,16 @@
 //! Whom a client certificate lets in, and what takes it away: tables over rules, authorities, lists and moments.
 
+use argosy_model::catalog::testing::object;
+use argosy_model::catalog::{CertificateRule, RequiredAuth, ServiceKind, ViewSource};
+use argosy_model::clock::Clock;
+use argosy_model::x509::testing::{
+    Issuer, Made, anchor, issued, issuer, issuer_below, revoking, revoking_until, signed_anew,
+};
+use argosy_model::x509::{RevocationList, name};
 use rcgen::{CertificateParams, SanType, SerialNumber, date_time_ymd};
 
 use super::*;
-use crate::auth::hash_password;
-use crate::catalog::testing::object;
-use crate::catalog::{CertificateRule, RequiredAuth, ServiceKind, ViewSource};
-use crate::clock::Clock;
-use crate::x509::testing::{Issuer, Made, anchor, issued, issuer, issuer_below, revoking, revoking_until, signed_anew};
-use crate::x509::{RevocationList, name};
+use crate::hash_password;
 
 const HERE: &str = "192.0.2.1";
 

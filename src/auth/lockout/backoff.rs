@@ -5,17 +5,17 @@
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
+use argosy_model::catalog::Settings;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::throttle::Wider;
-use crate::auth::bounded_map::Table;
-use crate::auth::limits::{CLAIM_CHARS_MAX, FAILURES_MAX};
-use crate::catalog::Settings;
+use crate::bounded_map::Table;
+use crate::limits::{CLAIM_CHARS_MAX, FAILURES_MAX};
 
 /// Whose failures are counted.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(in crate::auth) enum Whose {
+pub(crate) enum Whose {
     /// An address; an IPv6 one counts by its /64, which one customer holds as a whole.
     Address(IpAddr),
     /// A wider IPv6 network. It is banned in the end, and delays nobody before: its customers have not all guessed.
@@ -30,19 +30,19 @@ pub(in crate::auth) enum Whose {
 }
 
 impl Whose {
-    pub(in crate::auth) fn address(from: IpAddr) -> Self {
+    pub(crate) fn address(from: IpAddr) -> Self {
         Self::Address(counted(from))
     }
 
-    pub(in crate::auth) fn account(claimed: &str) -> Self {
+    pub(crate) fn account(claimed: &str) -> Self {
         Self::Account(bounded(claimed))
     }
 
-    pub(in crate::auth) fn outside(claimed: &str) -> Self {
+    pub(crate) fn outside(claimed: &str) -> Self {
         Self::Outside(bounded(claimed))
     }
 
-    pub(in crate::auth) fn account_from(claimed: &str, from: IpAddr) -> Self {
+    pub(crate) fn account_from(claimed: &str, from: IpAddr) -> Self {
         Self::AccountFrom(bounded(claimed), counted(from))
     }
 }
@@ -78,7 +78,7 @@ impl Failures {
     }
 
     /// How long the next try has to wait: the longest of what all of `concerned` have earned.
-    pub(in crate::auth) fn delay_of(&self, concerned: &[Whose], settings: &Settings, now: Instant) -> Duration {
+    pub(crate) fn delay_of(&self, concerned: &[Whose], settings: &Settings, now: Instant) -> Duration {
         let table = self.lock();
         concerned
             .iter()
@@ -89,7 +89,7 @@ impl Failures {
     }
 
     /// Counts a failure of `whose`; how many this node has seen now.
-    pub(in crate::auth) fn record(&self, whose: Whose, settings: &Settings, now: Instant) -> u32 {
+    pub(crate) fn record(&self, whose: Whose, settings: &Settings, now: Instant) -> u32 {
         let mut table = self.lock();
         let before = table.get(&whose).filter(|count| is_fresh(**count, settings, now));
         let count = Count {
@@ -103,14 +103,14 @@ impl Failures {
     }
 
     /// How many failures of `whose` this node has seen for which no ban was made.
-    pub(in crate::auth) fn seen(&self, whose: &Whose, settings: &Settings, now: Instant) -> u32 {
+    pub(crate) fn seen(&self, whose: &Whose, settings: &Settings, now: Instant) -> u32 {
         let table = self.lock();
         let count = table.get(whose).filter(|count| is_fresh(**count, settings, now));
         count.map_or(0, |count| count.failures.saturating_sub(count.settled))
     }
 
     /// A ban was made for what `whose` has failed until now.
-    pub(in crate::auth) fn settle(&self, whose: &Whose) {
+    pub(crate) fn settle(&self, whose: &Whose) {
         let mut table = self.lock();
         if let Some(count) = table.get(whose).copied() {
             let settled = count.failures;
@@ -119,19 +119,19 @@ impl Failures {
     }
 
     /// For how many of the failures of `whose` that this node has seen a ban was made.
-    pub(in crate::auth) fn settled(&self, whose: &Whose) -> u32 {
+    pub(crate) fn settled(&self, whose: &Whose) -> u32 {
         self.lock().get(whose).map_or(0, |count| count.settled)
     }
 
     /// How many failures of `whose` this node knows of, those that the leader told of among them.
-    pub(in crate::auth) fn everywhere(&self, whose: &Whose, settings: &Settings, now: Instant) -> u32 {
+    pub(crate) fn everywhere(&self, whose: &Whose, settings: &Settings, now: Instant) -> u32 {
         let table = self.lock();
         let count = table.get(whose).filter(|count| is_fresh(**count, settings, now));
         count.map_or(0, |count| count.failures.saturating_add(count.elsewhere))
     }
 
     /// The leader counts `total` failures of `whose` on all nodes.
-    pub(in crate::auth) fn learn(&self, whose: Whose, total: u32) {
+    pub(crate) fn learn(&self, whose: Whose, total: u32) {
         let mut table = self.lock();
         if let Some(count) = table.get(&whose).copied() {
             let elsewhere = total.saturating_sub(count.failures);
@@ -140,7 +140,7 @@ impl Failures {
     }
 
     /// Forgets the failures of `whose`.
-    pub(in crate::auth) fn forget(&self, whose: &Whose) {
+    pub(crate) fn forget(&self, whose: &Whose) {
         self.lock().remove(whose);
     }
 
@@ -148,7 +148,7 @@ impl Failures {
     /// would pay for guesses, and their delay would tell that somebody signs in by this name. The address is forgiven one
     /// failure, not all, and only where the account had failed or still `forgives`, or an account of one's own would pay
     /// for guesses at others. If there was anything to forgive the account: how many failures it has left.
-    pub(in crate::auth) fn forgive(&self, claimed: &str, from: IpAddr, forgives: bool) -> Option<u32> {
+    pub(crate) fn forgive(&self, claimed: &str, from: IpAddr, forgives: bool) -> Option<u32> {
         let mut table = self.lock();
         let own = table.remove(&Whose::account_from(claimed, from));
         let left = own.map(|own| {
@@ -187,7 +187,7 @@ impl Failures {
 }
 
 /// A claimed name as it is counted.
-pub(in crate::auth) fn bounded(claimed: &str) -> String {
+pub(crate) fn bounded(claimed: &str) -> String {
     claimed.chars().take(CLAIM_CHARS_MAX).collect()
 }
 
@@ -204,7 +204,7 @@ fn counted(from: IpAddr) -> IpAddr {
 
 /// Whether a translator made `address` of an IPv4 one (RFC 6052, RFC 8215). All that it serves lie in one network, which
 /// none of them holds: each counts by itself, as it would by IPv4.
-pub(in crate::auth) fn is_translated(address: Ipv6Addr) -> bool {
+pub(crate) fn is_translated(address: Ipv6Addr) -> bool {
     matches!(
         address.segments(),
         [0x64, 0xff9b, 0, 0, 0, 0, ..] | [0x64, 0xff9b, 1, ..]

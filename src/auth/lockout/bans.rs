@@ -7,13 +7,11 @@ use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use argosy_model::catalog::{Ban, BanTarget, Latest, Network, Object, ObjectMap, Settings, View};
+use argosy_model::clock::UnixMillis;
+use argosy_model::ids::Name;
+use argosy_session::Session;
 use ipnet::IpNet;
-
-use crate::catalog::ObjectMap;
-use crate::catalog::{Ban, BanTarget, Latest, Network, Object, Settings, View};
-use crate::clock::UnixMillis;
-use crate::ids::Name;
-use crate::session::Session;
 
 /// A ban that holds.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,7 +52,7 @@ impl std::fmt::Display for Kept {
 }
 
 /// Whether `network` is more than what counts as one address.
-pub(in crate::auth) fn is_wider(network: &IpNet) -> bool {
+pub(crate) fn is_wider(network: &IpNet) -> bool {
     matches!(network, IpNet::V6(network) if network.prefix_len() < 64)
 }
 
@@ -128,7 +126,7 @@ impl Bans {
 
 /// The bans of the latest view that was asked about; made anew only when bans or settings have changed.
 #[derive(Debug, Default)]
-pub struct LatestBans(pub(in crate::auth) Latest<(ObjectMap<Ban>, ObjectMap<Settings>), Bans>);
+pub struct LatestBans(pub(crate) Latest<(ObjectMap<Ban>, ObjectMap<Settings>), Bans>);
 
 impl LatestBans {
     /// The bans of `view`.

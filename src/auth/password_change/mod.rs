@@ -5,15 +5,15 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use argosy_model::catalog::{Account, Object, OwnCredential};
+use argosy_model::ids::Name;
+use argosy_session::{Credential, Principal};
 use futures_util::future::BoxFuture;
 use zeroize::Zeroizing;
 
 use super::limits::OWN_CHANGES_MAX;
 use super::pool::Answer;
 use super::{AuthError, Authenticator, Joined, password, password_policy};
-use crate::catalog::{Account, Object, OwnCredential};
-use crate::ids::Name;
-use crate::session::{Credential, Principal};
 
 /// What a right password is worth.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -182,7 +182,7 @@ impl Authenticator {
     async fn check_new(
         &self,
         account: &Arc<Object<Account>>,
-        kept: &crate::catalog::PasswordRules,
+        kept: &argosy_model::catalog::PasswordRules,
         new: &Zeroizing<String>,
         from: IpAddr,
     ) -> Result<(), NotChanged> {

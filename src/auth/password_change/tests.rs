@@ -1,14 +1,14 @@
 use std::sync::Weak;
 use std::time::Duration;
 
+use argosy_model::catalog::{AuthorizedKey, PasswordRules, PasswordState, RequiredAuth, Settings, View};
+use argosy_model::clock::UnixMillis;
+use argosy_model::units::TimeSpan;
 use parking_lot::Mutex;
 
 use super::*;
-use crate::auth::hash_password;
-use crate::auth::tests::{HERE, NOW, World, account, with_password};
-use crate::catalog::{AuthorizedKey, PasswordRules, PasswordState, RequiredAuth, Settings, View};
-use crate::clock::UnixMillis;
-use crate::units::TimeSpan;
+use crate::hash_password;
+use crate::tests::{HERE, NOW, World, account, with_password};
 
 const DAY: i64 = 24 * 3600 * 1000;
 
@@ -195,8 +195,8 @@ async fn a_new_password_keeps_every_rule_and_is_none_of_the_former() {
 
 #[tokio::test]
 async fn where_a_key_must_be_proven_too_the_password_alone_changes_nothing() {
-    let (public, _) = crate::auth::generate_host_key("ssh-ed25519").unwrap();
-    let (stranger, _) = crate::auth::generate_host_key("ssh-ed25519").unwrap();
+    let (public, _) = crate::generate_host_key("ssh-ed25519").unwrap();
+    let (stranger, _) = crate::generate_host_key("ssh-ed25519").unwrap();
     let key = |line: &str| AuthorizedKey {
         key: line.to_owned(),
         comment: String::new(),

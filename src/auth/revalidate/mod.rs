@@ -5,13 +5,14 @@
 
 use std::net::IpAddr;
 
+use argosy_model::catalog::{Account, Network, Object, RequiredAuth, Service, View, inherit};
+use argosy_model::clock::UnixMillis;
+use argosy_model::ids::Name;
+use argosy_session::{CloseReason, Credential, Session};
+
 use super::lockout::bans::Bans;
 use super::password::digest;
 use super::{AuthError, certificates, client_certificates, hours};
-use crate::catalog::{Account, Network, Object, RequiredAuth, Service, View, inherit};
-use crate::clock::UnixMillis;
-use crate::ids::Name;
-use crate::session::{CloseReason, Credential, Session};
 
 const MILLIS_OF_DAY: i64 = 24 * 3600 * 1000;
 
@@ -82,7 +83,7 @@ pub(super) fn standing(account: &Account, from: IpAddr, now: UnixMillis) -> Resu
 
 /// Whether the account was used, or changed, lately enough before `at`.
 fn in_use(view: &View, account: &Object<Account>, at: UnixMillis) -> Result<(), AuthError> {
-    let settings = view.settings.get(crate::catalog::settings::SETTINGS_NAME);
+    let settings = view.settings.get(argosy_model::catalog::settings::SETTINGS_NAME);
     let Some(max_inactivity) = settings.and_then(|settings| settings.spec.max_inactivity) else {
         return Ok(());
     };
@@ -157,7 +158,7 @@ impl AuthContext<'_> {
     /// Whether the account may sign in, whatever the credential. A service that is gone is no reason here.
     pub(super) fn may_sign_in(&self, account: &Object<Account>) -> Result<(), AuthError> {
         #[cfg(feature = "injected-bugs")]
-        if crate::injected_bugs::is(crate::injected_bugs::Bug::LetDisabledIn) {
+        if argosy_model::injected_bugs::is(argosy_model::injected_bugs::Bug::LetDisabledIn) {
             return Ok(());
         }
         standing(&account.spec, self.from, self.now)?;

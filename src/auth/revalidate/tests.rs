@@ -1,12 +1,13 @@
 use std::sync::Arc;
 
+use argosy_model::catalog::testing::object;
+use argosy_model::catalog::{Ban, BanTarget, Group, Hours, Settings};
+use argosy_model::ids::{Name, SessionId};
+use argosy_model::units::TimeSpan;
+use argosy_session::{NewSession, Principal, Registry};
+
 use super::*;
-use crate::auth::tests::{HERE, NOW};
-use crate::catalog::testing::object;
-use crate::catalog::{Ban, BanTarget, Group, Hours, Settings};
-use crate::ids::{Name, SessionId};
-use crate::session::{NewSession, Principal, Registry};
-use crate::units::TimeSpan;
+use crate::tests::{HERE, NOW};
 
 const DAY: i64 = MILLIS_OF_DAY;
 
@@ -21,7 +22,7 @@ fn check(now: UnixMillis, change: impl FnOnce(&mut View), word: Option<&str>) {
     let key = "ssh-ed25519 AAAA";
     let mut view = View::default();
     let account = Account {
-        keys: vec![crate::catalog::AuthorizedKey {
+        keys: vec![argosy_model::catalog::AuthorizedKey {
             key: key.to_owned(),
             comment: String::new(),
             expires_at: None,

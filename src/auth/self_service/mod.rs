@@ -10,6 +10,11 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use argosy_model::catalog::limits::{KEYS_MAX, TEXT_BYTES_MAX, TOKENS_MAX};
+use argosy_model::catalog::{Account, AccountToken, AuthorizedKey, Object, OwnCredential, TokenScope};
+use argosy_model::clock::UnixMillis;
+use argosy_model::ids::Name;
+use argosy_session::{Credential, Principal, Session};
 use aws_lc_rs::digest;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -20,11 +25,6 @@ use super::limits::{OWN_CHANGE_TRIES, OWN_CHANGES_MAX, OWN_CHANGES_WITHIN_MILLIS
 use super::password::{RandomError, random};
 use super::password_change::{NotWritten, OwnChange};
 use super::{AuthError, Authenticator, keys};
-use crate::catalog::limits::{KEYS_MAX, TEXT_BYTES_MAX, TOKENS_MAX};
-use crate::catalog::{Account, AccountToken, AuthorizedKey, Object, OwnCredential, TokenScope};
-use crate::clock::UnixMillis;
-use crate::ids::Name;
-use crate::session::{Credential, Principal, Session};
 
 /// What every token of an account begins with, so that scanners of repositories find it.
 pub const TOKEN_PREFIX: &str = "argosy_account_";

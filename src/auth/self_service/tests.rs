@@ -1,11 +1,12 @@
 use std::net::SocketAddr;
 
+use argosy_model::catalog::{RequiredAuth, TokenRights, View};
+use argosy_model::path::VirtualPath;
+use argosy_session::{NewSession, Registry};
+
 use super::*;
-use crate::auth::password_change::ChangeOwnAccount;
-use crate::auth::tests::{HERE, NOW, World, account};
-use crate::catalog::{RequiredAuth, TokenRights, View};
-use crate::path::VirtualPath;
-use crate::session::{NewSession, Registry};
+use crate::password_change::ChangeOwnAccount;
+use crate::tests::{HERE, NOW, World, account};
 
 const KEY: &str = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIB9dG4kjRhQTtWTVzd2t27+t0DEHBPW7iOD23TUiYLio";
 
@@ -54,7 +55,7 @@ impl Own {
         let mut view = View::clone(&world.view.lock());
         let web = Object {
             name: service(),
-            spec: crate::catalog::Service::http(crate::catalog::ServiceKind::Http, 80),
+            spec: argosy_model::catalog::Service::http(argosy_model::catalog::ServiceKind::Http, 80),
             revision: 1,
             changed_by: String::new(),
             changed_at: NOW,
@@ -75,7 +76,7 @@ impl Own {
         }
     }
 
-    fn session(&self, principal: Principal) -> crate::session::Registered {
+    fn session(&self, principal: Principal) -> argosy_session::Registered {
         let new = NewSession {
             principal,
             service: service(),
@@ -86,11 +87,11 @@ impl Own {
             service_max: 100,
         };
         let id = self.begun.replace(self.begun.get() + 1);
-        self.registry.register(crate::ids::SessionId(id), new).unwrap()
+        self.registry.register(argosy_model::ids::SessionId(id), new).unwrap()
     }
 
     /// Signed in by the key that the account begins with.
-    fn signed_in(&self) -> crate::session::Registered {
+    fn signed_in(&self) -> argosy_session::Registered {
         self.session(Principal {
             account: Name::parse("alice").unwrap(),
             credential: Credential::Key {

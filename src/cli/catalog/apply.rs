@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use argosy_model::catalog::limits::STEPS_MAX;
 use clap::Args;
 use http::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::plan;
-use crate::catalog::limits::STEPS_MAX;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::limits::{BATCH, NAMED_MAX, OBJECTS_BYTES_MAX};
 use crate::cli::resource::edit::{self, ChangeArgs};

@@ -1,9 +1,9 @@
 //! `argosy get KIND [NAME]`: any object as it is, ready for `argosy apply`.
 
+use argosy_model::catalog::Kind;
 use clap::Args;
 use serde_json::Value;
 
-use crate::catalog::Kind;
 use crate::cli::error::CliError;
 use crate::cli::output::{self, Format};
 use crate::cli::resource::read::{self, ListArgs};

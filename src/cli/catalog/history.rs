@@ -1,9 +1,9 @@
 //! `argosy history` and `argosy diff`: who changed what, when, from where; what an object was, and is.
 
+use argosy_model::catalog::Kind;
 use clap::Args;
 use serde_json::Value;
 
-use crate::catalog::Kind;
 use crate::cli::client::encoded;
 use crate::cli::error::CliError;
 use crate::cli::output::{self, Column, Format, diff};

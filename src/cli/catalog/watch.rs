@@ -4,13 +4,13 @@
 
 use std::time::{Duration, Instant};
 
+use argosy_model::catalog::Kind;
 use bytes::Bytes;
 use clap::Args;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use serde_json::Value;
 
-use crate::catalog::Kind;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output::{self, Format};
 use crate::cli::{Context, Run, limits, parse};

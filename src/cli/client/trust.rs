@@ -25,7 +25,7 @@ pub struct Fingerprint([u8; 32]);
 impl Fingerprint {
     /// That of `certificate`.
     pub fn of(certificate: &CertificateDer<'_>) -> Self {
-        Self(crate::admin::crypto::sha256(certificate))
+        Self(argosy_admin::crypto::sha256(certificate))
     }
 
     /// `sha256:` and 64 hexadecimal digits, colons between them as openssl has them or not.

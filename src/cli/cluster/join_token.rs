@@ -1,5 +1,6 @@
 //! `argosy join-token create`: lets one new node join the cluster.
 
+use argosy_model::units::TimeSpan;
 use clap::Subcommand;
 use http::Method;
 use serde_json::json;
@@ -7,7 +8,6 @@ use serde_json::json;
 use crate::cli::error::CliError;
 use crate::cli::output::{self, Format};
 use crate::cli::{Context, Run};
-use crate::units::TimeSpan;
 
 /// Commands on join tokens.
 #[derive(Debug, Subcommand)]

@@ -1,5 +1,6 @@
 //! `argosy session ...`: who is signed in, on which node.
 
+use argosy_model::ids::SessionId;
 use clap::Subcommand;
 use http::Method;
 use serde_json::Value;
@@ -10,7 +11,6 @@ use crate::cli::output::{self, Column};
 use crate::cli::parse::{self, ValueError};
 use crate::cli::resource::read;
 use crate::cli::{Context, Run, limits};
-use crate::ids::SessionId;
 
 const COLUMNS: &[Column] = &[
     ("ID", "id"),

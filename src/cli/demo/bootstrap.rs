@@ -2,12 +2,12 @@
 //!
 //! A kill or a power cut may break it off at any moment: the next start finds what is there, and goes on.
 
+use argosy_auth::generate_host_key;
 use serde_json::json;
 
 use super::{Demo, DemoError, LOG_NAME, finish, name};
-use crate::auth::generate_host_key;
 use crate::cli::sys;
-use crate::config::{self, NodeConfig};
+use crate::server::config::{self, NodeConfig};
 
 /// The file in a demo's folder with the first administrator's token.
 const TOKEN_NAME: &str = "admin-token";

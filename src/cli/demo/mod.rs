@@ -20,7 +20,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::cli::local::init;
 use crate::cli::sys::{self, SysError};
-use crate::config::ConfigError;
+use crate::server::config::ConfigError;
 
 /// Nodes of the demo; node N listens on 127.0.0.N.
 const NODES: u8 = 3;

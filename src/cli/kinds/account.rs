@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use argosy_model::catalog::Kind;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
@@ -11,7 +12,6 @@ use super::account_token::TokenCommand;
 use super::grant::GrantCommand;
 use super::hours::HoursArgs;
 use super::mount::MountCommand;
-use crate::catalog::Kind;
 use crate::cli::error::CliError;
 use crate::cli::input::{self, PasswordArgs};
 use crate::cli::resource::edit::WriteArgs;

@@ -1,16 +1,16 @@
 //! `argosy account certificate ...`: TLS client certificates that let an account in.
 
+use argosy_model::catalog::Kind;
+use argosy_model::x509::{hex, name, parse_fingerprint};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-use crate::catalog::Kind;
 use crate::cli::error::CliError;
 use crate::cli::output::Column;
 use crate::cli::parse::ValueError;
 use crate::cli::resource::edit::WriteArgs;
 use crate::cli::resource::{self, NameArg};
 use crate::cli::{Context, Run};
-use crate::x509::{hex, name, parse_fingerprint};
 
 const COLUMNS: &[Column] = &[
     ("SUBJECT", "subject"),

@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
+use argosy_model::catalog::Kind;
 use clap::Subcommand;
 use serde_json::{Value, json};
 
-use crate::catalog::Kind;
 use crate::cli::error::CliError;
 use crate::cli::output::Column;
 use crate::cli::resource::edit::WriteArgs;

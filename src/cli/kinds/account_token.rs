@@ -1,9 +1,9 @@
 //! `argosy account token ...`: what an account has made for its programs. Only the account itself makes one.
 
+use argosy_model::catalog::Kind;
 use clap::Subcommand;
 use serde_json::Value;
 
-use crate::catalog::Kind;
 use crate::cli::error::CliError;
 use crate::cli::output::Column;
 use crate::cli::resource::edit::WriteArgs;

@@ -1,8 +1,8 @@
 //! Additional verbs of `argosy api-token`.
 
+use argosy_model::catalog::Kind;
 use clap::Subcommand;
 
-use crate::catalog::Kind;
 use crate::cli::error::CliError;
 use crate::cli::resource::edit::WriteArgs;
 use crate::cli::resource::{self, Fields, NameArg};

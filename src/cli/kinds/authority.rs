@@ -2,16 +2,16 @@
 
 use std::path::PathBuf;
 
+use argosy_admin::certificates::pem;
+use argosy_model::catalog::Kind;
+use argosy_model::units::TimeSpan;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-use crate::admin::certificates::pem;
-use crate::catalog::Kind;
 use crate::cli::error::CliError;
 use crate::cli::resource::edit::WriteArgs;
 use crate::cli::resource::{self, Fields, NameArg, ToPatch, put};
 use crate::cli::{Context, Run, input};
-use crate::units::TimeSpan;
 
 /// Hand-written flags of `authority create`.
 #[derive(Debug, Args)]

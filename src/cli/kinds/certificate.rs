@@ -2,20 +2,20 @@
 
 use std::path::PathBuf;
 
+use argosy_admin::certificates::issue::ALGORITHMS;
+use argosy_admin::certificates::limits::SELF_SIGNED_DAYS_MAX;
+use argosy_model::catalog::Kind;
+use argosy_model::clock::{Clock, UnixMillis};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-use crate::admin::certificates::issue::ALGORITHMS;
-use crate::admin::certificates::limits::SELF_SIGNED_DAYS_MAX;
-use crate::catalog::Kind;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output::{self, Format};
 use crate::cli::resource::edit::{self, WriteArgs};
 use crate::cli::resource::{self, Fields, NameArg, ToPatch, put, read};
 use crate::cli::{Context, Run, input};
-use crate::clock::{Clock, UnixMillis};
 
 /// Adds the `days_left` cell to a row of `certificate list`.
 pub fn add_days_left(row: &mut Value) {

@@ -1,15 +1,15 @@
 //! `argosy account|group|role grant ...`: what may be done below which path, or where a pattern matches.
 
+use argosy_model::catalog::Kind;
+use argosy_model::path::VirtualPath;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-use crate::catalog::Kind;
 use crate::cli::error::CliError;
 use crate::cli::output::Column;
 use crate::cli::resource::edit::WriteArgs;
 use crate::cli::resource::{self, NameArg};
 use crate::cli::{Context, parse};
-use crate::path::VirtualPath;
 
 const COLUMNS: &[Column] = &[
     ("IN", "in"),

@@ -1,11 +1,11 @@
 //! `argosy group ...`: mounts and grants that many accounts have in common.
 
+use argosy_model::catalog::Kind;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::grant::GrantCommand;
 use super::mount::MountCommand;
-use crate::catalog::Kind;
 use crate::cli::error::CliError;
 use crate::cli::resource::edit::{self, WriteArgs};
 use crate::cli::resource::read::{self, ListArgs};

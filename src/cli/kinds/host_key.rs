@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
+use argosy_admin::crypto::HostKeyAlgorithm;
 use clap::Args;
 use serde_json::Value;
 
-use crate::admin::crypto::HostKeyAlgorithm;
 use crate::cli::error::CliError;
 use crate::cli::input;
 use crate::cli::resource::{Fields, ToPatch, put};

@@ -15,9 +15,10 @@ mod mount;
 mod role;
 mod service;
 
+use argosy_model::catalog::Kind;
+
 use super::input::PasswordArgs;
 use super::resource::{CustomFlags, CustomVerbs, Extension};
-use crate::catalog::Kind;
 
 /// Returns what `kind` adds to its derived commands.
 pub fn extension(kind: Kind) -> Extension {

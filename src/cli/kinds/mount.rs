@@ -1,15 +1,15 @@
 //! `argosy account|group mount ...`: folders of storages that are seen besides the home.
 
+use argosy_model::catalog::Kind;
+use argosy_model::path::VirtualPath;
 use clap::Subcommand;
 use serde_json::{Value, json};
 
-use crate::catalog::Kind;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output::Column;
 use crate::cli::resource::edit::WriteArgs;
 use crate::cli::resource::{self, NameArg};
 use crate::cli::{Context, parse};
-use crate::path::VirtualPath;
 
 const COLUMNS: &[Column] = &[
     ("PATH", "path"),

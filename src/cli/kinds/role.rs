@@ -1,9 +1,9 @@
 //! Additional verbs of `argosy role`.
 
+use argosy_model::catalog::Kind;
 use clap::Subcommand;
 
 use super::grant::GrantCommand;
-use crate::catalog::Kind;
 use crate::cli::error::CliError;
 use crate::cli::{Context, Run};
 

@@ -2,11 +2,11 @@
 
 use std::net::IpAddr;
 
+use argosy_model::catalog::Kind;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::hours::HoursArgs;
-use crate::catalog::Kind;
 use crate::cli::error::CliError;
 use crate::cli::parse::{self, NONE, ValueError};
 use crate::cli::resource::edit::WriteArgs;

@@ -9,20 +9,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_cluster::{Cluster, InitOptions, Passphrase, StartOptions};
-use serde_json::json;
-
-use super::unlock::UnlockArgs;
-use crate::catalog::{
+use argosy_model::catalog::{
     Actor, AdminRole, Administrator, ApiToken, Catalog, Command, HostKey, Kind, Outcome, SETTINGS_NAME, Secret,
     Service, Settings, Spec, Transaction,
 };
+use argosy_model::clock::Clock;
+use argosy_model::ids::Name;
+use serde_json::json;
+
+use super::unlock::UnlockArgs;
 use crate::cli::client::trust;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output::{self, Format};
 use crate::cli::{parse, sys};
-use crate::clock::Clock;
-use crate::config::{self, LogFormat, NodeConfig};
-use crate::ids::Name;
+use crate::server::config::{self, LogFormat, NodeConfig};
 
 /// How long the first change of a cluster of one may take.
 const FIRST_CHANGE_MAX: Duration = Duration::from_secs(20);
@@ -194,11 +194,11 @@ async fn propose_first(cluster: &Cluster<Catalog>, config: &NodeConfig, sftp_por
     let name = |text: &str| Name::parse(text).map_err(CliError::other);
     let (admin, token_name, key_name) = (name("admin")?, name("first")?, name("ed25519")?);
     let now = Clock::system().now();
-    let (public, private) = crate::auth::generate_host_key("ssh-ed25519").map_err(CliError::other)?;
+    let (public, private) = argosy_auth::generate_host_key("ssh-ed25519").map_err(CliError::other)?;
     let sealed = cluster
         .seal(&Secret::context(Kind::HostKey, &key_name), private.as_bytes())
         .map_err(CliError::other)?;
-    let secret = crate::admin::crypto::new_token().map_err(CliError::other)?;
+    let secret = argosy_admin::crypto::new_token().map_err(CliError::other)?;
     let host_key = HostKey {
         certificate: None,
         algorithm: "ssh-ed25519".to_owned(),
@@ -213,7 +213,7 @@ async fn propose_first(cluster: &Cluster<Catalog>, config: &NodeConfig, sftp_por
     };
     let token = ApiToken {
         administrator: admin.clone().into(),
-        secret_hash: crate::admin::crypto::sha256(secret.as_bytes()),
+        secret_hash: argosy_admin::crypto::sha256(secret.as_bytes()),
         expires_at: None,
     };
     let puts = vec![

@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use argosy_cluster::{Cluster, JoinOptions, Passphrase};
+use argosy_model::catalog::Catalog;
 use serde_json::json;
 
 use super::init::{NewNodeArgs, write_config};
-use crate::catalog::Catalog;
 use crate::cli::error::CliError;
 use crate::cli::output::{self, Format};
 use crate::cli::sys;

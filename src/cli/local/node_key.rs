@@ -3,15 +3,15 @@
 use std::path::{Path, PathBuf};
 
 use argosy_cluster::{Cluster, Passphrase};
+use argosy_model::catalog::Catalog;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
 use super::unlock::{self, UnlockArgs};
-use crate::catalog::Catalog;
 use crate::cli::error::CliError;
 use crate::cli::input;
 use crate::cli::output::{self, Format};
-use crate::config::NodeConfig;
+use crate::server::config::NodeConfig;
 
 /// Commands on this machine's node key.
 #[derive(Debug, Subcommand)]

@@ -8,8 +8,8 @@ use tracing_subscriber::EnvFilter;
 
 use super::unlock::UnlockArgs;
 use crate::cli::sys;
-use crate::config::{LogFormat, NodeConfig};
-use crate::node::Node;
+use crate::server::Node;
+use crate::server::config::{LogFormat, NodeConfig};
 
 /// Why `argosy serve` failed, other than while starting the node.
 #[derive(Debug, thiserror::Error)]

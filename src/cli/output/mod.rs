@@ -5,12 +5,12 @@ mod yaml;
 
 use std::io::{IsTerminal, Write};
 
+use argosy_model::clock::UnixMillis;
 use clap::ValueEnum;
 use serde_json::Value;
 
 use crate::cli::error::CliError;
 use crate::cli::limits::COLUMN_MIN;
-use crate::clock::UnixMillis;
 
 /// How answers are written.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]

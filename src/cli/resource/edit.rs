@@ -2,12 +2,12 @@
 //!
 //! Reading them is left to `read`.
 
+use argosy_model::catalog::Kind;
 use clap::Args;
 use http::Method;
 use serde_json::{Map, Value, json};
 
 use super::read;
-use crate::catalog::Kind;
 use crate::cli::catalog::apply;
 use crate::cli::client::{REQUEST_ID, encoded};
 use crate::cli::error::{CliError, Exit};

@@ -2,13 +2,13 @@
 
 use std::pin::Pin;
 
+use argosy_admin::dto::input_schema;
+use argosy_model::catalog::Kind;
 use clap::{ArgGroup, ArgMatches, Args, Command, Subcommand};
 use serde_json::Value;
 
 use super::flags::{self, Flag};
 use super::{Fields, args, put};
-use crate::admin::dto::input_schema;
-use crate::catalog::Kind;
 use crate::cli::error::CliError;
 use crate::cli::{Context, Run};
 

@@ -17,16 +17,16 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::OnceLock;
 
+use argosy_admin::dto::input_schema;
+use argosy_model::catalog::Kind;
+use argosy_model::units::{ByteSize, TimeSpan};
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser, ValueParser};
 use clap::{Arg, ArgAction, ArgMatches};
 use serde_json::{Number, Value};
 
-use crate::admin::dto::input_schema;
-use crate::catalog::Kind;
 use crate::cli::error::CliError;
 use crate::cli::parse::{self, NONE, ValueError};
 use crate::cli::{input, output};
-use crate::units::{ByteSize, TimeSpan};
 
 /// Starts the argument ID of every derived flag, so that it cannot collide with that of another argument.
 const ID_PREFIX: &str = "spec.";

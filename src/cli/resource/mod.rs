@@ -14,12 +14,13 @@ use serde_json::{Map, Value};
 
 use self::edit::{ChangeArgs, WriteArgs};
 pub use self::extension::{CustomFlags, CustomVerbs, Extension, ToPatch};
+use argosy_admin::dto::input_schema;
+use argosy_model::catalog::Kind;
+
 use self::read::{ListArgs, ReadArgs};
 use super::error::CliError;
 use super::output::{self, Column};
 use super::{Context, Run, kinds, parse};
-use crate::admin::dto::input_schema;
-use crate::catalog::Kind;
 
 /// Fields of a spec, as a JSON merge patch (RFC 7396).
 pub type Fields = Map<String, Value>;

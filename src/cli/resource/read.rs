@@ -1,10 +1,10 @@
 //! Reading objects: one, or all of a kind that a list asks for, page by page.
 
+use argosy_model::catalog::Kind;
 use clap::Args;
 use serde_json::Value;
 
 use super::edit::{path, with_query};
-use crate::catalog::Kind;
 use crate::cli::client::encoded;
 use crate::cli::client::endpoint::Reply;
 use crate::cli::error::CliError;

@@ -18,7 +18,7 @@ async fn more_deletes_than_one_change_takes_are_made_in_parts_too() {
     let served = Served::new().await;
     served.run("group create g7", 0);
     let group = |number: usize| serde_json::json!({ "kind": "group", "name": format!("g{number}") });
-    let groups: Vec<serde_json::Value> = (0..=crate::catalog::limits::STEPS_MAX).map(group).collect();
+    let groups: Vec<serde_json::Value> = (0..=argosy_model::catalog::limits::STEPS_MAX).map(group).collect();
     let file = served.write("gone.json", &serde_json::json!({ "deletes": groups }).to_string());
     served.run(&format!("apply -f {file}"), 1);
     served.run(&format!("apply -f {file} --batched"), 0);

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use argosy_model::catalog::Kind;
+
 use super::*;
-use crate::catalog::Kind;
 
 fn group(kind: Kind) -> clap::Command {
     let mut group = Cli::command();

@@ -20,8 +20,11 @@ fn the_length_of_a_password_is_told_in_what_it_is_counted_in() {
     let length = options.find(|option| option.get_long() == Some("password-min-length"));
     let help = length.unwrap().get_help().unwrap().to_string();
     assert!(help.contains("in characters"), "{help}");
-    let complaints =
-        crate::auth::password_policy::complaints(&crate::catalog::PasswordRules::default(), "\u{e9}\u{fc}", "alice");
+    let complaints = argosy_auth::password_policy::complaints(
+        &argosy_model::catalog::PasswordRules::default(),
+        "\u{e9}\u{fc}",
+        "alice",
+    );
     assert!(complaints[0].contains("2 characters"), "{complaints:?}");
 }
 

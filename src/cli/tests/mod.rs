@@ -13,19 +13,19 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::sync::Arc;
 
+use argosy_admin::cluster_handle::ClusterPort;
+use argosy_admin::crypto::{HostKeyAlgorithm, generate_host_key};
+use argosy_admin::serve;
+use argosy_admin::testing::Node;
 use argosy_cluster::NodeId;
+use argosy_events::Journal;
+use argosy_model::ids::Name;
+use argosy_model::units::ByteSize;
+use argosy_net::{Listener, ListenerContext};
 use clap::CommandFactory;
 use tokio::sync::watch;
 
 use super::*;
-use crate::admin::cluster_handle::ClusterPort;
-use crate::admin::crypto::{HostKeyAlgorithm, generate_host_key};
-use crate::admin::serve;
-use crate::admin::testing::Node;
-use crate::events::Journal;
-use crate::ids::Name;
-use crate::listener::{Listener, ListenerContext};
-use crate::units::ByteSize;
 
 #[test]
 fn the_arguments_do_not_contradict_each_other() {
@@ -290,7 +290,7 @@ async fn a_first_hour_of_commands_does_what_it_says() {
     assert_eq!(alice.allowed_networks.len(), 1);
     assert_eq!(alice.max_sessions, None);
     assert_eq!(alice.home.as_ref().unwrap().grants.as_ref().unwrap().len(), 2);
-    let fingerprint = crate::admin::crypto::fingerprint(&key);
+    let fingerprint = argosy_admin::crypto::fingerprint(&key);
     served.run(&format!("account key remove alice {fingerprint}"), 0);
     served.run(&format!("account key remove alice {fingerprint}"), 1);
     served.run("host-key create main", 0);

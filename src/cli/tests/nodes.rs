@@ -32,7 +32,7 @@ fn a_folder_that_holds_a_node_is_refused_for_what_it_is_by_now() {
     };
     // Broken off; then whole.
     refused();
-    std::fs::write(folder.path().join(crate::config::FILE_NAME), "").unwrap();
+    std::fs::write(folder.path().join(crate::server::config::FILE_NAME), "").unwrap();
     refused();
 }
 

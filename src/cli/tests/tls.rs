@@ -1,12 +1,12 @@
 //! Certificates, authorities of TLS clients, and the services and accounts that name them, from the command line.
 
+use argosy_model::catalog::{CertificateRule, ClientCertificates, TlsVersion};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, DnType, IsCa, KeyIdMethod,
     KeyPair, KeyUsagePurpose, SerialNumber, date_time_ymd,
 };
 
 use super::*;
-use crate::catalog::{CertificateRule, ClientCertificates, TlsVersion};
 
 #[test]
 fn arguments_of_tls_are_parsed_or_refused_before_anything_is_sent() {
@@ -128,7 +128,7 @@ async fn certificates_are_made_brought_asked_for_and_shown_by_services() {
     served.run("certificate delete main", 3);
 
     let view = served.node.cluster.view();
-    let serial = |view: &crate::catalog::View| {
+    let serial = |view: &argosy_model::catalog::View| {
         view.certificates
             .get("main")
             .unwrap()

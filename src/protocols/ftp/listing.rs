@@ -6,15 +6,15 @@
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
+use argosy_model::catalog::Operation;
+use argosy_model::path::VirtualPath;
+use argosy_vfs::{Attributes, Entry, FileType, Listing, Permissions, VfsError, long_line, put_name};
 use bytes::Bytes;
 use globset::{GlobBuilder, GlobMatcher};
 
 use super::limits::ENTRIES_PER_STEP;
 use super::verbs::Context;
 use super::wire::time;
-use crate::catalog::Operation;
-use crate::path::VirtualPath;
-use crate::vfs::{Attributes, Entry, FileType, Listing, Permissions, VfsError, long_line, put_name};
 
 /// How a folder is shown.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -278,8 +278,9 @@ fn pattern(path: &VirtualPath) -> Option<GlobMatcher> {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use argosy_model::clock::UnixMillis;
+
     use super::*;
-    use crate::clock::UnixMillis;
 
     fn attributes(file_type: FileType, mode: u32) -> Attributes {
         Attributes {

@@ -3,12 +3,12 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use argosy_auth::{AuthError, Joined};
+use argosy_model::x509::ClientCertificate;
+use argosy_session::Principal;
 use zeroize::Zeroizing;
 
 use super::FtpService;
-use crate::auth::{AuthError, Joined};
-use crate::session::Principal;
-use crate::x509::ClientCertificate;
 
 /// Judges the certificate that the client has shown; it counts as a key.
 pub(super) fn by_certificate(

@@ -16,12 +16,12 @@ pub mod wire;
 
 use std::sync::Arc;
 
-use super::ServiceContext;
-use crate::catalog::ServiceKind;
-use crate::ids::Name;
-use crate::listener::tls::TlsConfigError;
-use crate::listener::{Accepted, AdmissionPolicy, LogLimiter, Serve, ServeError, Serving, TlsSource};
-use crate::vfs::Buffers;
+use argosy_model::catalog::ServiceKind;
+use argosy_model::ids::Name;
+use argosy_net::tls::TlsConfigError;
+use argosy_net::{Accepted, AdmissionPolicy, LogLimiter, Serve, ServeError, Serving, TlsSource};
+use argosy_service::ServiceContext;
+use argosy_vfs::Buffers;
 
 pub use data::passive::Passive;
 

@@ -2,10 +2,11 @@
 //!
 //! How a reply is written is left to `wire`.
 
+use argosy_service::error_log;
+use argosy_session::Session;
+use argosy_vfs::VfsError;
+
 use super::wire::Reply;
-use crate::protocols::error_log;
-use crate::session::Session;
-use crate::vfs::VfsError;
 
 /// The code and the text for the peer. The inner text of a storage's failure stays in the log.
 pub fn of(error: &VfsError) -> Reply {
@@ -56,9 +57,10 @@ pub fn sentence(text: &str) -> String {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use argosy_model::catalog::Operation;
+    use argosy_session::CloseReason;
+
     use super::*;
-    use crate::catalog::Operation;
-    use crate::session::CloseReason;
 
     #[test]
     fn every_refusal_has_its_code_and_a_text() {

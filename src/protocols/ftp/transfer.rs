@@ -7,6 +7,9 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use argosy_model::path::VirtualPath;
+use argosy_session::Session;
+use argosy_vfs::{Buffers, Chunk, OpenFile, OpenOptions, VfsError};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::stream::{FuturesOrdered, StreamExt};
@@ -25,9 +28,6 @@ use super::state::{Transfer, TransferKind};
 use super::status;
 use super::verbs::Context;
 use super::wire::Reply;
-use crate::path::VirtualPath;
-use crate::session::Session;
-use crate::vfs::{Buffers, Chunk, OpenFile, OpenOptions, VfsError};
 
 /// All that a transfer needs.
 pub(super) struct Work {

@@ -2,9 +2,10 @@
 //!
 //! Words are left to `shell_words`, patterns to `glob`; what a program does, to `sink`, `source` and `hash`.
 
+use argosy_model::path::VirtualPath;
+use argosy_vfs::Hash;
+
 use super::shell_words::{self, Word};
-use crate::path::VirtualPath;
-use crate::vfs::Hash;
 
 /// A program that runs here.
 #[derive(Debug, Clone, PartialEq, Eq)]

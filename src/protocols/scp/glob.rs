@@ -4,11 +4,12 @@
 
 use std::ops::RangeInclusive;
 
+use argosy_model::path::VirtualPath;
+use argosy_vfs::{FileType, VfsError};
+
 use super::Context;
 use super::limits::{LOOKED_AT_MAX, MATCHES_BYTES_MAX, MATCHES_MAX};
 use super::shell_words::Word;
-use crate::path::VirtualPath;
-use crate::vfs::{FileType, VfsError};
 
 /// A part of a pattern.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -320,7 +321,7 @@ async fn matching(
         Err(_) => return Ok(found),
     };
     loop {
-        let entries = listing.next(crate::vfs::limits::ENTRIES_MAX).await?;
+        let entries = listing.next(argosy_vfs::limits::ENTRIES_MAX).await?;
         if entries.is_empty() {
             return Ok(found);
         }
@@ -339,7 +340,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::protocols::scp::shell_words;
+    use crate::scp::shell_words;
 
     fn first(text: &str) -> Word {
         shell_words::split(text.as_bytes()).unwrap().remove(0)

@@ -2,13 +2,14 @@
 //!
 //! Hashing itself is left to `vfs`; it runs in steps, each under the decision of its moment.
 
+use argosy_model::path::VirtualPath;
+use argosy_vfs::{Hash, Hashing, RunningHash, VfsError};
+
 use super::glob::{self, Allowance};
 use super::input::Input;
 use super::limits::INPUT_BYTES_MAX;
 use super::shell_words::Word;
 use super::{Channel, Context, Gone, status};
-use crate::path::VirtualPath;
-use crate::vfs::{Hash, Hashing, RunningHash, VfsError};
 
 /// Which command.
 pub(super) struct Command {

@@ -147,7 +147,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::protocols::scp::Gone;
+    use crate::scp::Gone;
 
     /// A peer that has sent all that it will.
     struct Sent(Mutex<VecDeque<Bytes>>);

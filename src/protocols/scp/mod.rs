@@ -20,12 +20,11 @@ pub mod wire;
 use std::future::Future;
 use std::sync::Arc;
 
+use argosy_model::path::VirtualPath;
+use argosy_service::error_log;
+use argosy_session::Session;
+use argosy_vfs::{FileType, Vfs, VfsError};
 use bytes::Bytes;
-
-use crate::path::VirtualPath;
-use crate::protocols::error_log;
-use crate::session::Session;
-use crate::vfs::{FileType, Vfs, VfsError};
 
 pub use command::{Program, Refused};
 pub use winscp::is_winscp;

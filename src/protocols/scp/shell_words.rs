@@ -4,8 +4,9 @@
 
 use std::fmt;
 
+use argosy_model::path::VirtualPath;
+
 use super::limits::{COMMAND_BYTES_MAX, WORDS_MAX};
-use crate::path::VirtualPath;
 
 /// One word, quotes taken off.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

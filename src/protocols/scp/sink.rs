@@ -3,6 +3,8 @@
 //! What a record asks for is left to `state`. A file is staged and gets its name only once all of its bytes are here
 //! and the peer has said that they are right, or in order that it sends no more.
 
+use argosy_model::path::VirtualPath;
+use argosy_vfs::{AttributeChange, FileType, OpenFile, OpenOptions, VfsError};
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
@@ -13,8 +15,6 @@ use super::shell_words::Word;
 use super::state::{File, Folder, Sink, Step, Target};
 use super::wire::{self, ERROR};
 use super::{Channel, Context, Ended, Stop, end, status};
-use crate::path::VirtualPath;
-use crate::vfs::{AttributeChange, FileType, OpenFile, OpenOptions, VfsError};
 
 /// The program's flags.
 #[derive(Debug, Clone, Copy)]

@@ -2,6 +2,8 @@
 //!
 //! How a record is written is left to `wire`, which paths a pattern stands for, to `glob`.
 
+use argosy_model::path::VirtualPath;
+use argosy_vfs::{Attributes, FileType, Listing, OpenFile, OpenOptions, VfsError};
 use bytes::Bytes;
 
 use super::glob::{self, Allowance};
@@ -10,8 +12,6 @@ use super::limits::{DEPTH_MAX, ENTRIES_PER_BATCH, READ_BYTES, READ_BYTES_CROWDED
 use super::shell_words::Word;
 use super::wire::{self, ERROR, Record, Times};
 use super::{Channel, Context, Ended, Stop, end, status};
-use crate::path::VirtualPath;
-use crate::vfs::{Attributes, FileType, Listing, OpenFile, OpenOptions, VfsError};
 
 /// Runs the program with its flags `-r` and `-p`; what it ends with.
 pub(super) async fn run<C: Channel>(

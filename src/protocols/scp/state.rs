@@ -2,9 +2,10 @@
 //!
 //! Doing it is left to `sink`; how a record is written, to `wire`.
 
+use argosy_model::path::{PathError, VirtualPath};
+
 use super::limits::DEPTH_MAX;
 use super::wire::{Record, Times};
-use crate::path::{PathError, VirtualPath};
 
 /// An invalid destination for a received file or folder.
 #[derive(Debug, thiserror::Error)]
@@ -212,10 +213,10 @@ impl Sink {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use argosy_model::clock::UnixMillis;
     use proptest::prelude::*;
 
     use super::*;
-    use crate::clock::UnixMillis;
 
     const TIMES: Times = Times {
         modified: UnixMillis(5_000),

@@ -2,8 +2,9 @@
 //!
 //! How a text is sent is left to `wire` and to the hash commands.
 
+use argosy_vfs::VfsError;
+
 use super::limits::TEXT_BYTES_MAX;
-use crate::vfs::VfsError;
 
 /// The text for the peer; where a system has words of its own these, which scripts look for. The inner text of a
 /// storage's failure stays in the log.
@@ -53,9 +54,10 @@ pub fn line(program: &str, name: &[u8], text: &str) -> Vec<u8> {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use argosy_model::catalog::Operation;
+    use argosy_session::CloseReason;
+
     use super::*;
-    use crate::catalog::Operation;
-    use crate::session::CloseReason;
 
     #[test]
     fn every_refusal_has_the_words_that_scripts_know() {

@@ -4,8 +4,9 @@
 
 use std::fmt;
 
+use argosy_model::clock::UnixMillis;
+
 use super::limits::{LINE_BYTES_MAX, TIME_SECONDS_MAX};
-use crate::clock::UnixMillis;
 
 /// The answer that all is well.
 pub const OK: u8 = 0;

@@ -2,6 +2,7 @@
 //!
 //! Their bytes are left to `wire`; everything else, to `operations`.
 
+use argosy_vfs::{Hash, Hashing, VfsError};
 use bytes::Bytes;
 
 use super::limits::{
@@ -11,7 +12,6 @@ use super::limits::{
 use super::listing;
 use super::operations::{Answer, Context, Done, Open, Opens, no_such_handle, ok, path_of};
 use super::wire::{self, Extended, Named, Status};
-use crate::vfs::{Hash, Hashing, VfsError};
 
 /// Does one request; `opens` is what its handles name.
 pub(super) async fn perform(context: &Context, id: u32, request: Extended, opens: Opens) -> Answer {

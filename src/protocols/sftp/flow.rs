@@ -8,9 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::Waker;
 
+use argosy_vfs::Buffers;
 use futures_util::task::AtomicWaker;
-
-use crate::vfs::Buffers;
 
 /// Window of a new channel, and while the connection is at ease, in bytes.
 pub const WINDOW_FULL: u32 = 8 * 1024 * 1024;

@@ -62,7 +62,7 @@ mod tests {
     use std::task::{Context, Poll, Wake, Waker};
 
     use super::*;
-    use crate::protocols::sftp::wire::Request;
+    use crate::sftp::wire::Request;
 
     #[derive(Default)]
     struct Wakes(AtomicUsize);

@@ -2,12 +2,12 @@
 //!
 //! Reading folders is left to `vfs`.
 
+use argosy_model::clock::UnixMillis;
+use argosy_vfs::{AttributeChange, Attributes, Entry, FileType, Listing, VfsError, long_line};
 use bytes::Bytes;
 
 use super::limits::{ENTRIES_BYTES_MAX, ENTRIES_PER_REPLY};
 use super::wire::{NameEntry, WireAttributes};
-use crate::clock::UnixMillis;
-use crate::vfs::{AttributeChange, Attributes, Entry, FileType, Listing, VfsError, long_line};
 
 /// An open folder, told in replies that every client takes.
 pub struct Folder {
@@ -106,7 +106,7 @@ pub fn bare_name(name: Bytes) -> NameEntry {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::protocols::sftp::wire;
+    use crate::sftp::wire;
 
     fn entry(name: &'static [u8], file_type: FileType, mode: u32) -> Entry {
         Entry {

@@ -18,12 +18,12 @@ use std::collections::{BTreeMap, HashMap};
 use std::future::Future;
 use std::sync::Arc;
 
+use argosy_model::clock::Clock;
+use argosy_session::Session;
+use argosy_vfs::Vfs;
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
 
-use crate::clock::Clock;
-use crate::session::Session;
-use crate::vfs::Vfs;
 use flow::{Flow, Held};
 use in_flight::Running;
 use inbox::{Inbox, Next, Queued};

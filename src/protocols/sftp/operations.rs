@@ -4,6 +4,11 @@
 
 use std::sync::Arc;
 
+use argosy_model::clock::Clock;
+use argosy_model::path::VirtualPath;
+use argosy_service::error_log;
+use argosy_session::Session;
+use argosy_vfs::{OpenFile, OpenOptions, Space, Vfs, VfsError};
 use bytes::Bytes;
 use tokio::sync::Mutex;
 
@@ -11,11 +16,6 @@ use super::flow::Reading;
 use super::limits::{HANDLES_MAX, TRANSFER_BYTES_MAX};
 use super::wire::{self, Reply, Request, Status};
 use super::{extensions, listing, status};
-use crate::clock::Clock;
-use crate::path::VirtualPath;
-use crate::protocols::error_log;
-use crate::session::Session;
-use crate::vfs::{OpenFile, OpenOptions, Space, Vfs, VfsError};
 
 /// What is open under a handle.
 #[derive(Clone)]

@@ -2,8 +2,9 @@
 //!
 //! How a status is written is left to `wire`.
 
+use argosy_vfs::VfsError;
+
 use super::wire::Status;
-use crate::vfs::VfsError;
 
 /// The code and the text for the peer. The inner text of a storage's failure stays in the log.
 pub fn of(error: &VfsError) -> (Status, String) {
@@ -37,9 +38,10 @@ pub fn of(error: &VfsError) -> (Status, String) {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use argosy_model::catalog::Operation;
+    use argosy_session::CloseReason;
+
     use super::*;
-    use crate::catalog::Operation;
-    use crate::session::CloseReason;
 
     #[test]
     fn every_refusal_has_its_code_and_a_text() {

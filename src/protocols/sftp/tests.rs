@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use argosy_events::Journal;
+use argosy_model::catalog::View;
+use argosy_model::ids::SessionId;
+use argosy_session::{Registry, testing};
+
 use super::*;
-use crate::catalog::View;
-use crate::events::Journal;
-use crate::ids::SessionId;
-use crate::session::{Registry, testing};
 
 const INIT: &[u8] = b"\0\0\0\x05\x01\0\0\0\x03";
 /// INIT of a client that speaks version 2.

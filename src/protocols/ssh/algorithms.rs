@@ -4,11 +4,10 @@
 
 use std::borrow::Cow;
 
+use argosy_auth::ssh_algorithms::{List, chosen, signs_as};
+use argosy_model::catalog::SshSettings;
 use russh::keys::Algorithm;
 use russh::{Preferred, cipher, compression, kex, mac};
-
-use crate::auth::ssh_algorithms::{List, chosen, signs_as};
-use crate::catalog::SshSettings;
 
 /// Always on: extension negotiation, and the strict key exchange that ends the Terrapin attack.
 const MARKERS: [kex::Name; 2] = [
@@ -69,10 +68,10 @@ impl Offer {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use argosy_model::catalog::SshPolicy;
     use russh::keys::{EcdsaCurve, HashAlg};
 
     use super::*;
-    use crate::catalog::SshPolicy;
 
     const POLICIES: [SshPolicy; 4] = [
         SshPolicy::Modern,

@@ -5,6 +5,9 @@
 
 use std::borrow::Cow;
 
+use argosy_auth::{AuthError, Beside, Joined, Missing, NotChanged, PasswordOutcome};
+use argosy_service::context::{FailedLogin, LoginRequest, SessionStartError};
+use argosy_session::Principal;
 use russh::keys::{Algorithm, Certificate, PublicKey};
 use russh::server::{Auth, PublicKeyOffer, VerifiedPublicKey};
 use russh::{MethodKind, MethodSet};
@@ -13,9 +16,6 @@ use zeroize::Zeroizing;
 use super::PROTOCOL;
 use super::auth_state::Asked;
 use super::handler::{Connection, Order};
-use crate::auth::{AuthError, Beside, Joined, Missing, NotChanged, PasswordOutcome};
-use crate::protocols::context::{FailedLogin, LoginRequest, SessionStartError};
-use crate::session::Principal;
 
 const KEYBOARD: &str = "keyboard-interactive";
 /// Why a login is refused that came to no end.

@@ -4,11 +4,11 @@
 //! Proofs are verified by `auth`; tries are counted by russh, which also ends a connection that asks for another
 //! service than `ssh-connection`.
 
+use argosy_auth::Missing;
+use argosy_session::Principal;
 use zeroize::Zeroizing;
 
 use super::limits::CHANGE_ROUNDS_MAX;
-use crate::auth::Missing;
-use crate::session::Principal;
 
 /// The login of one connection. It can hold a password for as long as a question is open, so nothing prints it.
 #[derive(Default)]
@@ -134,9 +134,10 @@ impl Login {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use argosy_model::ids::Name;
+    use argosy_session::Credential;
+
     use super::*;
-    use crate::ids::Name;
-    use crate::session::Credential;
 
     fn nothing(login: &mut Login) -> bool {
         matches!(login.take_asked(), Asked::Nothing)

@@ -6,6 +6,8 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use argosy_service::ServiceContext;
+use argosy_session::Session;
 use futures_util::FutureExt;
 use russh::Channel;
 use russh::server::Msg;
@@ -17,12 +19,10 @@ use super::backlog::Backlog;
 use super::channel_input::Intake;
 use super::channel_output::{ChannelOutlet, Writer};
 use super::exec::{self, ProgramChannel};
-use crate::protocols::context::ServiceContext;
-use crate::protocols::scp;
-use crate::protocols::sftp::flow::Flow;
-use crate::protocols::sftp::inbox::Inbox;
-use crate::protocols::sftp::{self, Ended};
-use crate::session::Session;
+use crate::scp;
+use crate::sftp::flow::Flow;
+use crate::sftp::inbox::Inbox;
+use crate::sftp::{self, Ended};
 
 /// A channel that is open.
 pub(super) struct Open {

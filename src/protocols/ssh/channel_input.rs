@@ -6,13 +6,13 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use argosy_vfs::Chunk;
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use super::limits::{PIECE_BYTES, PIECE_BYTES_SMALL};
-use crate::protocols::sftp::flow::{Flow, Held};
-use crate::vfs::Chunk;
+use crate::sftp::flow::{Flow, Held};
 
 /// Bytes on their way, in pieces that are as long as they can be: one write of a file each.
 #[derive(Debug)]
@@ -146,7 +146,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::protocols::sftp::flow::NodeFlow;
+    use crate::sftp::flow::NodeFlow;
 
     fn intake() -> (Arc<Intake>, Arc<Flow>) {
         let flow = Flow::new(Arc::new(NodeFlow::default()));

@@ -14,7 +14,7 @@ use super::backlog::Backlog;
 use super::handler::Order;
 use super::limits::STALL_MAX;
 use super::socket::Line;
-use crate::protocols::sftp::{Gone, Outlet};
+use crate::sftp::{Gone, Outlet};
 
 /// The sending side of a channel, from its opening on.
 pub(super) struct Writer {

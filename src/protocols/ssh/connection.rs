@@ -6,6 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_net::{Accepted, is_strangers_header};
+use argosy_session::{CloseReason, Registered};
 use russh::Disconnect;
 use russh::server::Handle;
 use tokio::sync::mpsc;
@@ -15,9 +17,7 @@ use super::handler::{Connection, Order};
 use super::limits::{CUT_WAIT, DRAIN_QUIET, GOODBYE, ORDERS_MAX};
 use super::socket::{Line, Socket};
 use super::{Ready, SshService};
-use crate::listener::{Accepted, is_strangers_header};
-use crate::protocols::sftp::flow::Flow;
-use crate::session::{CloseReason, Registered};
+use crate::sftp::flow::Flow;
 
 /// Cuts the line when dropped, so that no task outlives its connection.
 struct CutAtEnd(Arc<Line>);
@@ -152,8 +152,8 @@ struct State {
     /// Seconds; 0: never.
     idle: Duration,
     grace: Instant,
-    permit: Option<crate::listener::Permit>,
-    drain: crate::listener::Drain,
+    permit: Option<argosy_net::Permit>,
+    drain: argosy_net::Drain,
     registered: Option<Registered>,
     orders: mpsc::Receiver<Order>,
 }

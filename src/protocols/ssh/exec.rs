@@ -14,9 +14,9 @@ use russh::server::Handle;
 use super::channel_input::Intake;
 use super::channel_output::ChannelOutlet;
 use super::limits::{LAST_WORDS, TEXT_BYTES_MAX};
-use crate::protocols::scp::{self, Channel, Context, Gone, Program, Refused};
-use crate::protocols::sftp::flow::{Flow, Held, Reading};
-use crate::protocols::sftp::{Ended, Outlet};
+use crate::scp::{self, Channel, Context, Gone, Program, Refused};
+use crate::sftp::flow::{Flow, Held, Reading};
+use crate::sftp::{Ended, Outlet};
 
 /// A program's channel.
 pub(super) struct ProgramChannel {

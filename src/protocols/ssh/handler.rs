@@ -9,6 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use argosy_net::Accepted;
+use argosy_session::Registered;
 use bytes::Bytes;
 use russh::keys::Certificate;
 use russh::server::{Auth, ChannelOpenHandle, Msg, PublicKeyOffer, Response, Session, VerifiedPublicKey};
@@ -24,11 +26,9 @@ use super::limits::{ANSWERS_MAX, CHANNELS_MAX, UPLOAD_PACKET_BYTES_MIN};
 use super::rejected_channels::Refusals;
 use super::socket::Line;
 use super::{Ready, SshService, exec, window_min};
-use crate::listener::Accepted;
-use crate::protocols::scp::command::OFFERED;
-use crate::protocols::scp::{self, Refused};
-use crate::protocols::sftp::flow::Flow;
-use crate::session::Registered;
+use crate::scp::command::OFFERED;
+use crate::scp::{self, Refused};
+use crate::sftp::flow::Flow;
 
 /// One connection, as russh sees it.
 pub(super) struct Connection {
@@ -39,7 +39,7 @@ pub(super) struct Connection {
     pub(super) orders: mpsc::Sender<Order>,
     pub(super) ready: Arc<Ready>,
     pub(super) login: Login,
-    pub(super) session: Option<Arc<crate::session::Session>>,
+    pub(super) session: Option<Arc<argosy_session::Session>>,
     /// Why a proven user gets no session: said on the way out.
     pub(super) too_many: Option<String>,
     channels: HashMap<ChannelId, Open>,

@@ -21,18 +21,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
+use argosy_auth::ssh_algorithms::may_show;
+use argosy_auth::{HostIdentity, Missing};
+use argosy_model::catalog::{Object, Service};
+use argosy_model::clock::UnixMillis;
+use argosy_model::ids::Name;
+use argosy_net::{Accepted, AdmissionPolicy, LogLimiter, Serve, ServeError, Serving};
+use argosy_service::ServiceContext;
 use russh::keys::{Algorithm, Certificate, PrivateKey};
 use russh::server::Config;
 use russh::{Limits, MethodKind, MethodSet, SshId};
 
-use super::ServiceContext;
 use super::sftp::flow::{NodeFlow, WINDOW_FULL};
-use crate::auth::ssh_algorithms::may_show;
-use crate::auth::{HostIdentity, Missing};
-use crate::catalog::{Object, Service};
-use crate::clock::UnixMillis;
-use crate::ids::Name;
-use crate::listener::{Accepted, AdmissionPolicy, LogLimiter, Serve, ServeError, Serving};
 use algorithms::Offer;
 
 /// Gives the host keys that are shown now, one of each algorithm at most; read at each accept.
@@ -99,7 +99,7 @@ impl Ready {
         let unfit = if names.is_empty() {
             Some("the service has no host key".to_owned())
         } else {
-            let checked = crate::auth::ssh_algorithms::check(&settings.spec.ssh, &names).err();
+            let checked = argosy_auth::ssh_algorithms::check(&settings.spec.ssh, &names).err();
             checked.map(|unfit| format!("the service's `ssh.{}` {}", unfit.field, unfit.reason))
         };
         Self {

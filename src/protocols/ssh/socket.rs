@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 
+use argosy_net::ReadBeyond;
 use futures_util::task::AtomicWaker;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{Notify, watch};
@@ -20,8 +21,7 @@ use tokio::time::{Instant, Sleep};
 
 use super::batches::Batches;
 use super::limits::{BATCH_PAUSE, BEYOND_BYTES, READ_BYTES_MIN, SLOW_READ, UNSENT_BYTES_MAX, UNSENT_WAIT};
-use crate::listener::ReadBeyond;
-use crate::protocols::sftp::flow::{Flow, Gate};
+use crate::sftp::flow::{Flow, Gate};
 
 /// The outside view of a connection's socket.
 #[derive(Debug)]
@@ -235,8 +235,8 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
     use super::*;
-    use crate::protocols::sftp::flow::{HELD_HIGH, HELD_MAX, NodeFlow, WINDOW_FULL, WINDOW_STRAINED};
-    use crate::protocols::ssh::limits::{BATCH_BYTES, BATCH_TRIED_BYTES};
+    use crate::sftp::flow::{HELD_HIGH, HELD_MAX, NodeFlow, WINDOW_FULL, WINDOW_STRAINED};
+    use crate::ssh::limits::{BATCH_BYTES, BATCH_TRIED_BYTES};
 
     fn socket() -> (DuplexStream, Socket<DuplexStream>, Arc<Line>, Arc<Flow>) {
         let (peer, stream) = tokio::io::duplex(1024);
@@ -278,24 +278,6 @@ mod tests {
         drop((much, too_much));
         waiting.await.unwrap().unwrap();
         assert_eq!(flow.window(), WINDOW_FULL);
-    }
-
-    impl ReadBeyond for DuplexStream {
-        fn poll_read_beyond(
-            &mut self,
-            context: &mut Context<'_>,
-            buffer: &mut ReadBuf<'_>,
-            beyond: &mut [u8],
-        ) -> Poll<io::Result<usize>> {
-            let mut all = vec![0; buffer.remaining() + beyond.len()];
-            let mut room = ReadBuf::new(&mut all);
-            std::task::ready!(Pin::new(self).poll_read(context, &mut room))?;
-            let read = room.filled();
-            let (inside, more) = read.split_at(read.len().min(buffer.remaining()));
-            buffer.put_slice(inside);
-            beyond[..more.len()].copy_from_slice(more);
-            Poll::Ready(Ok(more.len()))
-        }
     }
 
     /// Counts how often it is read.

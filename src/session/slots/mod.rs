@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use argosy_model::ids::{Name, SessionId};
 use futures_util::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
@@ -20,7 +21,6 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::{Registry, Session};
-use crate::ids::{Name, SessionId};
 
 /// A failure to have the leader count sessions or failed logins.
 #[derive(Debug, thiserror::Error)]

@@ -1,6 +1,6 @@
 use super::*;
-use crate::session::slots::LeaderError;
-use crate::session::{NewSession, Registered, testing};
+use crate::slots::LeaderError;
+use crate::{NewSession, Registered, testing};
 
 /// Three nodes in one process.
 struct Cluster {

@@ -4,27 +4,28 @@
 
 use std::sync::atomic::Ordering;
 
+use argosy_events::FileVerb;
+
 use super::OpenFileInner;
-use crate::events::FileVerb;
-use crate::vfs::{Attributes, VfsError};
+use crate::{Attributes, VfsError};
 
 impl OpenFileInner {
     /// The end in order, with the attributes of the upload that it published, if it was one; runs on the pool.
-    pub(in crate::vfs) fn commit(&self) -> Result<Option<Attributes>, VfsError> {
+    pub(crate) fn commit(&self) -> Result<Option<Attributes>, VfsError> {
         let result = self.finish();
         self.end(FileVerb::Uploaded, result.as_ref().err());
         result
     }
 
     /// The end that the protocol has seen; of an upload it is told as `upload`. Runs on the pool.
-    pub(in crate::vfs) fn end(&self, upload: FileVerb, error: Option<&VfsError>) {
+    pub(crate) fn end(&self, upload: FileVerb, error: Option<&VfsError>) {
         self.counts.ended.store(true, Ordering::SeqCst);
         self.let_go();
         self.record_end(upload, error);
     }
 
     /// The end of a file that was only looked into: its bytes went nowhere, and who looked has recorded it.
-    pub(in crate::vfs) fn end_unrecorded(&self) {
+    pub(crate) fn end_unrecorded(&self) {
         self.counts.ended.store(true, Ordering::SeqCst);
     }
 

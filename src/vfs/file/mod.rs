@@ -11,6 +11,8 @@ use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use argosy_model::catalog::{Durability, Operation};
+use argosy_model::path::VirtualPath;
 use parking_lot::{Mutex, MutexGuard};
 use rustix::io::{Errno, ReadWriteFlags};
 
@@ -23,8 +25,6 @@ use super::resolve::{MountedPath, OpContext, too_large};
 use super::staged::{Stage, Staged};
 use super::write_queue::Writes;
 use super::{AttributeChange, Attributes, Chunk, VfsError};
-use crate::catalog::{Durability, Operation};
-use crate::path::VirtualPath;
 
 /// What stands behind an [`OpenFile`](super::OpenFile).
 pub(super) struct OpenFileInner {
@@ -304,7 +304,7 @@ impl OpenFileInner {
     fn write_all(&self, offset: u64, chunk: &[u8]) -> Result<(), VfsError> {
         self.asker.inner.faults.check(FaultPoint::Write)?;
         #[cfg(feature = "injected-bugs")]
-        if crate::injected_bugs::is(crate::injected_bugs::Bug::LoseTheEnd) && offset >= 256 * 1024 {
+        if argosy_model::injected_bugs::is(argosy_model::injected_bugs::Bug::LoseTheEnd) && offset >= 256 * 1024 {
             return Ok(());
         }
         let mut done = 0;

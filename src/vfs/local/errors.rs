@@ -4,10 +4,10 @@
 
 use rustix::io::Errno;
 
-use crate::vfs::VfsError;
+use crate::VfsError;
 
 /// Turns an error number into the Vfs's own error; `what` was being done.
-pub(in crate::vfs) fn map_errno(what: &str, errno: Errno) -> VfsError {
+pub(crate) fn map_errno(what: &str, errno: Errno) -> VfsError {
     match errno {
         Errno::NOENT => VfsError::NotFound,
         Errno::EXIST => VfsError::Exists,
@@ -31,6 +31,6 @@ pub(in crate::vfs) fn map_errno(what: &str, errno: Errno) -> VfsError {
 }
 
 /// Whether an error says that the storage, and not the request, is at fault.
-pub(in crate::vfs) fn is_storage_failure(error: &VfsError) -> bool {
+pub(crate) fn is_storage_failure(error: &VfsError) -> bool {
     matches!(error, VfsError::Io(_) | VfsError::Full)
 }

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use rustix::io::Errno;
 
 use super::map_errno;
-use crate::vfs::VfsError;
+use crate::VfsError;
 
 /// A step on the disk that can fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::vfs) enum FaultPoint {
+pub(crate) enum FaultPoint {
     /// pread of a file that memory does not hold.
     Read,
     /// pwrite of a chunk.
@@ -38,27 +38,27 @@ pub(in crate::vfs) enum FaultPoint {
 
 /// Asked before each step; `Some`: the step fails with this.
 #[derive(Clone, Default)]
-pub(in crate::vfs) struct Faults(Option<Arc<dyn Fn(FaultPoint) -> Option<Errno> + Send + Sync>>);
+pub(crate) struct Faults(Option<Arc<dyn Fn(FaultPoint) -> Option<Errno> + Send + Sync>>);
 
 impl Faults {
     /// Faults as `plan` says.
-    #[cfg(test)]
-    pub(in crate::vfs) fn planned(plan: impl Fn(FaultPoint) -> Option<Errno> + Send + Sync + 'static) -> Self {
+    #[cfg(any(test, feature = "testing"))]
+    pub(crate) fn planned(plan: impl Fn(FaultPoint) -> Option<Errno> + Send + Sync + 'static) -> Self {
         Self(Some(Arc::new(plan)))
     }
 
     /// Whether there are any: such a step may also take its time.
-    pub(in crate::vfs) fn are_planned(&self) -> bool {
+    pub(crate) fn are_planned(&self) -> bool {
         self.0.is_some()
     }
 
     /// What the step shall fail with.
-    pub(in crate::vfs) fn errno(&self, point: FaultPoint) -> Option<Errno> {
+    pub(crate) fn errno(&self, point: FaultPoint) -> Option<Errno> {
         self.0.as_ref().and_then(|plan| plan(point))
     }
 
     /// The same as an error of the Vfs.
-    pub(in crate::vfs) fn check(&self, point: FaultPoint) -> Result<(), VfsError> {
+    pub(crate) fn check(&self, point: FaultPoint) -> Result<(), VfsError> {
         match self.errno(point) {
             None => Ok(()),
             Some(errno) => Err(map_errno("a planted fault", errno)),

@@ -10,6 +10,8 @@ mod walk;
 
 use std::os::fd::{AsFd, OwnedFd};
 
+use argosy_model::clock::UnixMillis;
+use argosy_model::path::folded;
 use bytes::Bytes;
 use rustix::fs::{
     AtFlags, CWD, Dir, FsWord, Mode, OFlags, RenameFlags, ResolveFlags, Statx, StatxFlags, StatxTimestamp, Timespec,
@@ -19,8 +21,6 @@ use rustix::io::Errno;
 
 use super::limits::ATTEMPTS_MAX;
 use super::{AttributeChange, Attributes, FileType, Space, VfsError};
-use crate::clock::UnixMillis;
-use crate::path::folded;
 
 pub(super) use errors::{is_storage_failure, map_errno};
 pub(super) use faults::{FaultPoint, Faults};

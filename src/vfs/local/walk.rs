@@ -7,24 +7,24 @@ use std::collections::VecDeque;
 use rustix::io::Errno;
 
 use super::{Root, StatHandle, is_staging, join, link_text, map_errno};
-use crate::vfs::limits::LINKS_MAX;
-use crate::vfs::{FileType, VfsError};
+use crate::limits::LINKS_MAX;
+use crate::{FileType, VfsError};
 
 /// A path below a mount's folder that goes through no link.
-pub(in crate::vfs) struct Real {
+pub(crate) struct Real {
     /// Below the mount's folder, no leading `/`.
-    pub(in crate::vfs) below: Vec<u8>,
+    pub(crate) below: Vec<u8>,
     /// What is there; `None`: nothing has the name (or a folder that leads to it is missing).
-    pub(in crate::vfs) seen: Option<StatHandle>,
+    pub(crate) seen: Option<StatHandle>,
 }
 
 /// Says of a path below a mount's folder whether who asks may not even look at it.
-pub(in crate::vfs) type IsHidden<'a> = &'a dyn Fn(&[u8]) -> bool;
+pub(crate) type IsHidden<'a> = &'a dyn Fn(&[u8]) -> bool;
 
 /// The real path of `below` in the mount's folder `folder`, both relative. With `follow` a link at the end is
 /// followed too; one that points at nothing leads to the name that it gives. Where a link leads to what is hidden, the
 /// path there is given with nothing at it, whatever is there: it is refused as that, and tells nothing.
-pub(in crate::vfs) fn real_path(
+pub(crate) fn real_path(
     root: &Root,
     (folder, below): (&[u8], &[u8]),
     follow: bool,

@@ -6,6 +6,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_model::catalog::{Object, Storage};
 use rustix::fs::{AtFlags, OFlags};
 
 use super::partial::{names_in, open_again, whole_bytes};
@@ -13,9 +14,8 @@ use super::{
     RESERVED_ATTRIBUTE, Root, STAGING, StagedName, Target, map_errno, rename_in, resume_record, safe_unlink, state_at,
     takeover,
 };
-use crate::catalog::{Object, Storage};
-use crate::vfs::limits::{CLEAN_MAX, CLEAN_WAIT};
-use crate::vfs::{Inner, Vfs, VfsError, local};
+use crate::limits::{CLEAN_MAX, CLEAN_WAIT};
+use crate::{Inner, Vfs, VfsError, local};
 
 /// What a cleaning has done.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -86,7 +86,7 @@ impl Vfs {
 
 /// Puts this node's leftovers on one storage in order: each is kept or removed, as the storage says. What this
 /// process has made itself is left alone, so it may run, and go on late, while uploads begin and end.
-pub(in crate::vfs) fn at_start(inner: &Inner, storage: &Object<Storage>) -> Result<Cleaned, VfsError> {
+pub(crate) fn at_start(inner: &Inner, storage: &Object<Storage>) -> Result<Cleaned, VfsError> {
     let mut cleaned = Cleaned::default();
     let root = Root::open(&storage.spec.root)?;
     for_each_account(&root, |folder| {
@@ -120,7 +120,7 @@ pub(in crate::vfs) fn at_start(inner: &Inner, storage: &Object<Storage>) -> Resu
 
 /// Removes the staged files on one storage of nodes that are no members any more, and the kept ones of this node,
 /// once nobody has touched them for `age`; uploads in steps once they have expired, which their client was told.
-pub(in crate::vfs) fn departed(
+pub(crate) fn departed(
     inner: &Inner,
     storage: &Object<Storage>,
     members: &[u64],
@@ -192,7 +192,7 @@ fn free_reserved(inner: &Inner, root: &Root, folder: &OwnedFd, name: &StagedName
     let Ok(file) = rustix::fs::openat(folder, name.to_bytes(), flags, rustix::fs::Mode::empty()) else {
         return;
     };
-    let mut note = vec![0; 64 + crate::path::PATH_BYTES_MAX * 2];
+    let mut note = vec![0; 64 + argosy_model::path::PATH_BYTES_MAX * 2];
     let Ok(length) = rustix::fs::fgetxattr(&file, RESERVED_ATTRIBUTE, &mut note[..]) else {
         return;
     };

@@ -5,16 +5,16 @@
 use rustix::fs::AtFlags;
 
 use super::{Stage, Staged, StagedName, State, map_errno, partial, state_at, state_of};
-use crate::vfs::VfsError;
-use crate::vfs::local::FaultPoint;
-use crate::vfs::resolve::OpContext;
+use crate::VfsError;
+use crate::local::FaultPoint;
+use crate::resolve::OpContext;
 
 impl Staged {
     /// The session lets go of it unfinished: it is kept for resume, cut to what is whole, or removed. Once it has
     /// the name of a kept one nothing here touches it again, and its bytes are on the storage: anyone may go on in it.
-    pub(in crate::vfs) fn interrupt(&self, asker: &OpContext, keep: bool) {
+    pub(crate) fn interrupt(&self, asker: &OpContext, keep: bool) {
         #[cfg(feature = "injected-bugs")]
-        if crate::injected_bugs::is(crate::injected_bugs::Bug::ForgetStaged) {
+        if argosy_model::injected_bugs::is(argosy_model::injected_bugs::Bug::ForgetStaged) {
             return;
         }
         let mut state = self.write();

@@ -21,6 +21,8 @@ use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use argosy_model::ids::Name;
+use argosy_model::path::VirtualPath;
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use rustix::fs::{AtFlags, Mode, OFlags};
 use rustix::io::Errno;
@@ -32,8 +34,6 @@ use super::local::{self, MODE_MASK, Root, STAGING, map_errno, split, state_at, s
 use super::resolve::{MountedPath, OpContext, ResolvedPath};
 use super::written_ranges::Pieces;
 use super::{AttributeChange, Attributes, Condition, Inner, VfsError};
-use crate::ids::Name;
-use crate::path::VirtualPath;
 
 pub(super) use name::{Folder, StagedName, Target};
 
@@ -253,7 +253,7 @@ impl Staged {
         });
         asker.inner.held.insert(&staged, &staged.read());
         #[cfg(feature = "injected-bugs")]
-        if crate::injected_bugs::is(crate::injected_bugs::Bug::PublishEarly) {
+        if argosy_model::injected_bugs::is(argosy_model::injected_bugs::Bug::PublishEarly) {
             staged.publish_early();
         }
         staged

@@ -7,7 +7,7 @@
 
 use aws_lc_rs::digest;
 
-use crate::vfs::local::FileState;
+use crate::local::FileState;
 
 /// Bytes before the target's name.
 const HEAD_BYTES: usize = 48 + 1 + 8 + 1 + 16 + 1 + 16 + 1 + 1 + 1;
@@ -19,7 +19,7 @@ const UPLOADS: Folder = Folder { itself: 0, path: 1 };
 
 /// A folder into which uploads go, as two hashes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(in crate::vfs) struct Folder {
+pub(crate) struct Folder {
     /// Of what it is, whatever it and those above it are called: no other has or had it. 0: the file system does not
     /// tell.
     itself: u64,
@@ -29,7 +29,7 @@ pub(in crate::vfs) struct Folder {
 
 impl Folder {
     /// The folder at `path` (relative to the storage's root), and what was seen there.
-    pub(in crate::vfs) fn new(path: &[u8], seen: Option<&FileState>) -> Self {
+    pub(crate) fn new(path: &[u8], seen: Option<&FileState>) -> Self {
         let itself = seen.and_then(|seen| {
             let (seconds, nanos) = seen.made?;
             let parts = [seen.identity.1.to_be_bytes(), seconds.to_be_bytes()].concat();
@@ -42,7 +42,7 @@ impl Folder {
     }
 
     /// The same folder at another path.
-    pub(in crate::vfs) fn renamed(self, path: &[u8]) -> Self {
+    pub(crate) fn renamed(self, path: &[u8]) -> Self {
         Self {
             path: hash(path),
             ..self
@@ -50,7 +50,7 @@ impl Folder {
     }
 
     /// Whether both are one folder. Its path counts only where that is all that is known.
-    pub(in crate::vfs) fn is(self, other: Self) -> bool {
+    pub(crate) fn is(self, other: Self) -> bool {
         match (self.itself, other.itself) {
             (0, _) | (_, 0) => self.path == other.path,
             (one, two) => one == two,
@@ -60,35 +60,35 @@ impl Folder {
 
 /// The target of an upload on its storage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(in crate::vfs) struct Target {
-    pub(in crate::vfs) folder: Folder,
+pub(crate) struct Target {
+    pub(crate) folder: Folder,
     /// The hash of its name.
-    pub(in crate::vfs) name: u64,
+    pub(crate) name: u64,
 }
 
 impl Target {
     /// Of a short copy under way, and of what goes into a folder that nobody sees: no account is shown it, and nobody goes on
     /// with it. No real name has this hash.
-    pub(in crate::vfs) const UNDER_WAY: Self = Self {
+    pub(crate) const UNDER_WAY: Self = Self {
         folder: Folder { itself: 0, path: 0 },
         name: 0,
     };
 
     /// Of what was taken aside while its name is freed, and of the note that says where it was.
-    pub(in crate::vfs) const ASIDE: Self = Self {
+    pub(crate) const ASIDE: Self = Self {
         name: 1,
         ..Self::UNDER_WAY
     };
 
     /// Of what was copied so far of a large upload that another node may still write to. Instead of a name it shows of what
     /// it is the copy.
-    pub(in crate::vfs) const COPY: Self = Self {
+    pub(crate) const COPY: Self = Self {
         name: 2,
         ..Self::UNDER_WAY
     };
 
     /// The target `name` in `folder`.
-    pub(in crate::vfs) fn new(folder: Folder, name: &[u8]) -> Self {
+    pub(crate) fn new(folder: Folder, name: &[u8]) -> Self {
         Self {
             folder,
             name: hash(name),
@@ -96,7 +96,7 @@ impl Target {
     }
 
     /// The target of an upload in steps, wherever it goes: it is found by its id alone, and no folder shows it.
-    pub(in crate::vfs) fn of_upload(id: u128) -> Self {
+    pub(crate) fn of_upload(id: u128) -> Self {
         Self {
             folder: UPLOADS,
             name: hash(&id.to_be_bytes()),
@@ -104,18 +104,18 @@ impl Target {
     }
 
     /// Whether both are one target.
-    pub(in crate::vfs) fn is(self, other: Self) -> bool {
+    pub(crate) fn is(self, other: Self) -> bool {
         self.name == other.name && self.folder.is(other.folder)
     }
 
     /// Whether it is that of an upload in steps.
-    pub(in crate::vfs) fn is_of_upload(self) -> bool {
+    pub(crate) fn is_of_upload(self) -> bool {
         self.folder == UPLOADS
     }
 }
 
 /// The first 64 bits of SHA-256.
-pub(in crate::vfs) fn hash(bytes: &[u8]) -> u64 {
+pub(crate) fn hash(bytes: &[u8]) -> u64 {
     let digest = digest::digest(&digest::SHA256, bytes);
     digest
         .as_ref()
@@ -126,22 +126,22 @@ pub(in crate::vfs) fn hash(bytes: &[u8]) -> u64 {
 
 /// A staged file's name, taken apart.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::vfs) struct StagedName {
-    pub(in crate::vfs) target: Target,
+pub(crate) struct StagedName {
+    pub(crate) target: Target,
     /// Rises with each takeover.
-    pub(in crate::vfs) generation: u32,
+    pub(crate) generation: u32,
     /// The node that made or took it.
-    pub(in crate::vfs) node: u64,
-    pub(in crate::vfs) random: u64,
+    pub(crate) node: u64,
+    pub(crate) random: u64,
     /// Interrupted, and kept for resume.
-    pub(in crate::vfs) kept: bool,
+    pub(crate) kept: bool,
     /// The target's name; empty where it is too long to stand here.
-    pub(in crate::vfs) shown: Vec<u8>,
+    pub(crate) shown: Vec<u8>,
 }
 
 impl StagedName {
     /// The name for `target`, whose last component is `name`.
-    pub(in crate::vfs) fn new(target: Target, name: &[u8], node: u64, random: u64) -> Self {
+    pub(crate) fn new(target: Target, name: &[u8], node: u64, random: u64) -> Self {
         Self {
             target,
             generation: 1,
@@ -153,7 +153,7 @@ impl StagedName {
     }
 
     /// The same file on its way to another target.
-    pub(in crate::vfs) fn moved(&self, target: Target, name: &[u8]) -> Self {
+    pub(crate) fn moved(&self, target: Target, name: &[u8]) -> Self {
         Self {
             target,
             shown: fitting(name),
@@ -162,7 +162,7 @@ impl StagedName {
     }
 
     /// The same upload in the hands of `node`.
-    pub(in crate::vfs) fn taken(&self, node: u64, random: u64) -> Self {
+    pub(crate) fn taken(&self, node: u64, random: u64) -> Self {
         Self {
             generation: self.generation.saturating_add(1),
             node,
@@ -173,7 +173,7 @@ impl StagedName {
     }
 
     /// As a file's name.
-    pub(in crate::vfs) fn to_bytes(&self) -> Vec<u8> {
+    pub(crate) fn to_bytes(&self) -> Vec<u8> {
         let Self {
             target: Target {
                 folder: Folder { itself, path },
@@ -199,7 +199,7 @@ impl StagedName {
     }
 
     /// Reads a file's name; `None`: it is none of ours.
-    pub(in crate::vfs) fn parse(bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn parse(bytes: &[u8]) -> Option<Self> {
         let (head, shown) = bytes.split_at_checked(HEAD_BYTES)?;
         let head = std::str::from_utf8(head).ok()?;
         let number = |from: usize, to: usize| u64::from_str_radix(head.get(from..to)?, 16).ok();

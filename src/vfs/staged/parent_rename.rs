@@ -5,13 +5,14 @@
 
 use std::sync::Arc;
 
+use argosy_model::path::VirtualPath;
+
 use super::{Stage, Staged, State};
-use crate::path::VirtualPath;
-use crate::vfs::local::split;
-use crate::vfs::resolve::{OpContext, ResolvedPath};
+use crate::local::split;
+use crate::resolve::{OpContext, ResolvedPath};
 
 /// The folder `from` has become `to`.
-pub(in crate::vfs) fn follow(asker: &OpContext, from: &ResolvedPath, to: &ResolvedPath) {
+pub(crate) fn follow(asker: &OpContext, from: &ResolvedPath, to: &ResolvedPath) {
     for staged in asker.inner.held.below(&from.place.storage.spec, &from.rel) {
         staged.follow(asker, &from.rel, &to.rel);
     }

@@ -5,6 +5,8 @@
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
+use argosy_model::clock::UnixMillis;
+use argosy_model::ids::Name;
 use rustix::fs::{AtFlags, Mode, OFlags, SeekFrom};
 use rustix::io::Errno;
 
@@ -12,23 +14,21 @@ use super::{
     Folder, Stage, Staged, StagedName, Steps, Target, hash, map_errno, random, rename_in, staging_folder, state_at,
     state_of, takeover, target_of,
 };
-use crate::clock::UnixMillis;
-use crate::ids::Name;
-use crate::vfs::limits::{ATTEMPTS_MAX, QUIET_MILLIS, STAGED_MAX};
-use crate::vfs::local::{self, FileState, state_now};
-use crate::vfs::resolve::{MountedPath, OpContext, ResolvedPath};
-use crate::vfs::written_ranges::Pieces;
-use crate::vfs::{AttributeChange, VfsError};
+use crate::limits::{ATTEMPTS_MAX, QUIET_MILLIS, STAGED_MAX};
+use crate::local::{self, FileState, state_now};
+use crate::resolve::{MountedPath, OpContext, ResolvedPath};
+use crate::written_ranges::Pieces;
+use crate::{AttributeChange, VfsError};
 
 /// A staged file that was looked at.
-pub(in crate::vfs) struct Found {
-    pub(in crate::vfs) name: StagedName,
-    pub(in crate::vfs) state: FileState,
+pub(crate) struct Found {
+    pub(crate) name: StagedName,
+    pub(crate) state: FileState,
 }
 
 impl Found {
     /// Whether its account is shown it: it was kept, or nobody has written to it for a while.
-    pub(in crate::vfs) fn is_shown(&self, now: UnixMillis) -> bool {
+    pub(crate) fn is_shown(&self, now: UnixMillis) -> bool {
         self.name.kept || now.0.saturating_sub(self.state.changed.0) > QUIET_MILLIS
     }
 
@@ -90,7 +90,7 @@ fn found_to_show(asker: &OpContext, storage: &Name, folder: &OwnedFd, names: Vec
 }
 
 /// The staged bytes of an upload in steps.
-pub(in crate::vfs) fn of_upload(folder: &OwnedFd, id: u128) -> Result<Option<Found>, VfsError> {
+pub(crate) fn of_upload(folder: &OwnedFd, id: u128) -> Result<Option<Found>, VfsError> {
     newest(folder, Target::of_upload(id))
 }
 
@@ -113,7 +113,7 @@ fn all_shown(asker: &OpContext, spot: &ResolvedPath, folder: &OwnedFd) -> Result
 }
 
 /// The partial that the account is shown at a spot where no finished file is.
-pub(in crate::vfs) fn shown(asker: &OpContext, spot: &ResolvedPath) -> Result<Option<Found>, VfsError> {
+pub(crate) fn shown(asker: &OpContext, spot: &ResolvedPath) -> Result<Option<Found>, VfsError> {
     let Some(folder) = staging_folder(&spot.root, asker.session.account())? else {
         return Ok(None);
     };
@@ -123,7 +123,7 @@ pub(in crate::vfs) fn shown(asker: &OpContext, spot: &ResolvedPath) -> Result<Op
 
 /// Refuses to write into the finished file `there` while what came of the account's last upload lies behind it: who goes
 /// on with that one is told the size of the old file, and would put the end of the new one into it.
-pub(in crate::vfs) fn refuse_mix(asker: &OpContext, spot: &ResolvedPath, there: &FileState) -> Result<(), VfsError> {
+pub(crate) fn refuse_mix(asker: &OpContext, spot: &ResolvedPath, there: &FileState) -> Result<(), VfsError> {
     let Some(folder) = staging_folder(&spot.root, asker.session.account())? else {
         return Ok(());
     };
@@ -137,7 +137,7 @@ pub(in crate::vfs) fn refuse_mix(asker: &OpContext, spot: &ResolvedPath, there: 
 
 /// The next partials that the account is shown in the folder `listed` on the storage of `place`: by the names under which
 /// they will be published, behind `after`, at most `max`, and only those whose name is `free`.
-pub(in crate::vfs) fn shown_in(
+pub(crate) fn shown_in(
     asker: &OpContext,
     (place, listed): (&MountedPath, Folder),
     (after, max): (&[u8], usize),
@@ -160,7 +160,7 @@ pub(in crate::vfs) fn shown_in(
 }
 
 /// Removes the partial that the account is shown at a spot; whether there was one.
-pub(in crate::vfs) fn remove(asker: &OpContext, spot: &ResolvedPath) -> Result<bool, VfsError> {
+pub(crate) fn remove(asker: &OpContext, spot: &ResolvedPath) -> Result<bool, VfsError> {
     let Some(folder) = staging_folder(&spot.root, asker.session.account())? else {
         return Ok(false);
     };
@@ -187,7 +187,7 @@ pub(super) fn drop_kept(folder: &OwnedFd, target: Target) {
 }
 
 /// The same where a finished file was moved to a spot: it would come back in its place once that file is gone.
-pub(in crate::vfs) fn drop_replaced(asker: &OpContext, spot: &ResolvedPath) {
+pub(crate) fn drop_replaced(asker: &OpContext, spot: &ResolvedPath) {
     if let Ok(Some(folder)) = staging_folder(&spot.root, asker.session.account()) {
         drop_kept(&folder, target_of(spot));
     }
@@ -198,10 +198,7 @@ pub(in crate::vfs) fn drop_replaced(asker: &OpContext, spot: &ResolvedPath) {
 ///
 /// A kept one, and one whose holder on this node waits at its lock, goes on as it is. Any other may have a writer that
 /// has looked for the name and not yet written, so its bytes go on in a new file.
-pub(in crate::vfs) fn take_over(
-    asker: &OpContext,
-    spot: ResolvedPath,
-) -> Result<Result<Arc<Staged>, ResolvedPath>, VfsError> {
+pub(crate) fn take_over(asker: &OpContext, spot: ResolvedPath) -> Result<Result<Arc<Staged>, ResolvedPath>, VfsError> {
     let target = target_of(&spot);
     let taken = go_on(asker, spot, target, None)?;
     if let Err(spot) = &taken {
@@ -217,11 +214,7 @@ pub(in crate::vfs) fn take_over(
 }
 
 /// The same for an upload in steps, whose record is locked: `steps` says its id.
-pub(in crate::vfs) fn take_steps(
-    asker: &OpContext,
-    spot: ResolvedPath,
-    steps: Steps,
-) -> Result<Option<Arc<Staged>>, VfsError> {
+pub(crate) fn take_steps(asker: &OpContext, spot: ResolvedPath, steps: Steps) -> Result<Option<Arc<Staged>>, VfsError> {
     let target = Target::of_upload(steps.id);
     go_on(asker, spot, target, Some(steps)).map(Result::ok)
 }

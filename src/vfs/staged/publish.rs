@@ -5,23 +5,23 @@
 use std::os::fd::OwnedFd;
 use std::sync::atomic::Ordering;
 
+use argosy_model::catalog::{Durability, Operation};
+use argosy_session::CloseReason;
 use rustix::fs::{Gid, Mode, Uid};
 use rustix::io::Errno;
 
 use super::{
     Folder, MODE_MASK, Root, Stage, Staged, State, Target, map_errno, partial, replace_lock, split, state_at, state_of,
 };
-use crate::catalog::{Durability, Operation};
-use crate::session::CloseReason;
-use crate::vfs::local::{FaultPoint, FileState, is_storage_failure, rename_no_replace, state_now};
-use crate::vfs::resolve::OpContext;
-use crate::vfs::{Attributes, FileType, VfsError, xattrs};
+use crate::local::{FaultPoint, FileState, is_storage_failure, rename_no_replace, state_now};
+use crate::resolve::OpContext;
+use crate::{Attributes, FileType, VfsError, xattrs};
 
 impl Staged {
     /// Publishes the upload and gives back the attributes of the very file that it published. A failure leaves it
     /// unpublished; whether it is kept is left to [`interrupt`](Self::interrupt). One that another handle has published
     /// is synced in place.
-    pub(in crate::vfs) fn commit(&self, asker: &OpContext) -> Result<Attributes, VfsError> {
+    pub(crate) fn commit(&self, asker: &OpContext) -> Result<Attributes, VfsError> {
         let mut state = self.write();
         state.stage.check()?;
         let result = match state.stage {
@@ -88,7 +88,7 @@ impl Staged {
         let replaces = own_reservation || !only_new && may_replace(asker, state);
         asker.inner.faults.check(FaultPoint::Rename)?;
         #[cfg(feature = "injected-bugs")]
-        if crate::injected_bugs::is(crate::injected_bugs::Bug::SkipRename) {
+        if argosy_model::injected_bugs::is(argosy_model::injected_bugs::Bug::SkipRename) {
             return self.attributes();
         }
         self.check_condition(state, &folder, name)?;
@@ -178,7 +178,7 @@ impl Staged {
 
 impl State {
     /// Once it is published it is a file like any other: whoever still has it open needs the right to change that.
-    pub(in crate::vfs) fn may_change(&self, asker: &OpContext, operation: Operation) -> Result<(), VfsError> {
+    pub(crate) fn may_change(&self, asker: &OpContext, operation: Operation) -> Result<(), VfsError> {
         if self.stage != Stage::Published {
             return Ok(());
         }

@@ -5,19 +5,19 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
+use argosy_model::catalog::{Object, Storage};
+use argosy_model::ids::{Name, SessionId};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::{Staged, StagedName, State};
-use crate::catalog::{Object, Storage};
-use crate::ids::{Name, SessionId};
-use crate::vfs::local::split;
+use crate::local::split;
 
 /// Who holds an upload: a session, and which of its clients.
-pub(in crate::vfs) type Holder = (SessionId, u64);
+pub(crate) type Holder = (SessionId, u64);
 
 /// The registry; a holder's newest upload of a name is the one that it sees.
 #[derive(Default)]
-pub(in crate::vfs) struct UploadRegistry(Mutex<Shelves>);
+pub(crate) struct UploadRegistry(Mutex<Shelves>);
 
 #[derive(Default)]
 struct Shelves {
@@ -35,7 +35,7 @@ impl UploadRegistry {
 
     /// Takes in an upload, by the names that `state` gives. Its lock is held until then: one that ended before would stay
     /// for ever.
-    pub(in crate::vfs) fn insert(&self, staged: &Arc<Staged>, state: &State) {
+    pub(crate) fn insert(&self, staged: &Arc<Staged>, state: &State) {
         let file = (staged.storage.clone(), state.name.to_bytes());
         let mut shelves = self.lock();
         let goes = (state.place.storage.clone(), state.rel.clone(), Arc::downgrade(staged));
@@ -47,7 +47,7 @@ impl UploadRegistry {
     }
 
     /// Takes an upload out, by the names that `state` gives.
-    pub(in crate::vfs) fn remove(&self, staged: &Staged, state: &State) {
+    pub(crate) fn remove(&self, staged: &Staged, state: &State) {
         let mut shelves = self.lock();
         shelves.by_file.remove(&(staged.storage.clone(), state.name.to_bytes()));
         let Some(holder) = staged.holder else { return };
@@ -59,13 +59,13 @@ impl UploadRegistry {
     }
 
     /// The upload of a holder to a target.
-    pub(in crate::vfs) fn get(&self, holder: Option<Holder>, storage: &Name, rel: &[u8]) -> Option<Arc<Staged>> {
+    pub(crate) fn get(&self, holder: Option<Holder>, storage: &Name, rel: &[u8]) -> Option<Arc<Staged>> {
         let target = (holder?, storage.clone(), rel.to_vec());
         self.lock().by_target.get(&target).cloned()
     }
 
     /// The upload behind a staged file's name, if it is open on this node.
-    pub(in crate::vfs) fn by_file(&self, storage: &Name, name: &StagedName) -> Option<Arc<Staged>> {
+    pub(crate) fn by_file(&self, storage: &Name, name: &StagedName) -> Option<Arc<Staged>> {
         self.lock()
             .by_file
             .get(&(storage.clone(), name.to_bytes()))
@@ -74,7 +74,7 @@ impl UploadRegistry {
 
     /// The uploads that are open on this node and go below a folder of a storage, by whichever storage with this root they
     /// came. The others are not asked: they may be waiting for the storage.
-    pub(in crate::vfs) fn below(&self, storage: &Storage, folder: &[u8]) -> Vec<Arc<Staged>> {
+    pub(crate) fn below(&self, storage: &Storage, folder: &[u8]) -> Vec<Arc<Staged>> {
         let shelves = self.lock();
         let within = |rel: &[u8]| rel.strip_prefix(folder).is_some_and(|below| below.starts_with(b"/"));
         let there = shelves
@@ -85,7 +85,7 @@ impl UploadRegistry {
     }
 
     /// The uploads of a holder into one folder of a storage.
-    pub(in crate::vfs) fn in_folder(&self, of: Option<Holder>, storage: &Name, folder: &[u8]) -> Vec<Arc<Staged>> {
+    pub(crate) fn in_folder(&self, of: Option<Holder>, storage: &Name, folder: &[u8]) -> Vec<Arc<Staged>> {
         let shelves = self.lock();
         shelves
             .by_target

@@ -6,24 +6,24 @@
 
 use std::os::fd::OwnedFd;
 
+use argosy_model::catalog::Storage;
+use argosy_model::path::folded;
 use parking_lot::MutexGuard;
 use rustix::fs::{AtFlags, FlockOperation, Mode, OFlags};
 use rustix::io::Errno;
 
 use super::resume_record::UNFINISHED;
 use super::{Root, STAGING, hash, map_errno, state_of};
-use crate::catalog::Storage;
-use crate::path::folded;
-use crate::vfs::VfsError;
-use crate::vfs::limits::{TURN_ATTEMPTS_MAX, TURN_PAUSE};
-use crate::vfs::local::{FaultPoint, Faults, state_now};
-use crate::vfs::pool::Pool;
+use crate::VfsError;
+use crate::limits::{TURN_ATTEMPTS_MAX, TURN_PAUSE};
+use crate::local::{FaultPoint, Faults, state_now};
+use crate::pool::Pool;
 
 /// Beside the folders of the accounts: several may write to one file.
 const FOLDER: &[u8] = b"/turns";
 
 /// Held from the look at what is replaced until it is.
-pub(in crate::vfs) struct ReplaceLock<'a> {
+pub(crate) struct ReplaceLock<'a> {
     /// `None`: the file system has no locks, and the turn holds on this node alone.
     _everywhere: Option<Lock>,
     _here: MutexGuard<'a, ()>,
@@ -52,7 +52,7 @@ enum Tried {
 }
 
 /// The turn to replace `rel`, one for all its spellings; blocks, for jobs of the pool that take turns.
-pub(in crate::vfs) fn take<'a>(
+pub(crate) fn take<'a>(
     pool: &'a Pool,
     root: &Root,
     storage: &Storage,

@@ -7,17 +7,17 @@ use std::collections::HashSet;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
+use argosy_model::clock::UnixMillis;
+use argosy_model::ids::Name;
+use argosy_model::path::VirtualPath;
 use rustix::fs::{AtFlags, FlockOperation, Mode, OFlags};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 use super::partial::names_in;
 use super::{Target, map_errno, random_bits, state_at, state_of};
-use crate::clock::UnixMillis;
-use crate::ids::Name;
-use crate::path::VirtualPath;
-use crate::vfs::limits::{ATTEMPTS_MAX, RECORD_BYTES_MAX, STAGED_MAX, STEPS_KEPT_MAX, UNFINISHED_KEPT};
-use crate::vfs::{VfsError, local};
+use crate::limits::{ATTEMPTS_MAX, RECORD_BYTES_MAX, STAGED_MAX, STEPS_KEPT_MAX, UNFINISHED_KEPT};
+use crate::{VfsError, local};
 
 const PREFIX: &str = "upload-";
 /// What is written before it gets its name.
@@ -25,23 +25,23 @@ pub(super) const UNFINISHED: &str = ".upload-";
 
 /// What is known of an upload in steps besides its bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::vfs) struct Record {
+pub(crate) struct Record {
     /// The virtual path's bytes.
-    pub(in crate::vfs) path: Vec<u8>,
+    pub(crate) path: Vec<u8>,
     /// All bytes that it will have; `None`: not said yet.
-    pub(in crate::vfs) length: Option<u64>,
+    pub(crate) length: Option<u64>,
     /// A file that has the name at the end is replaced.
-    pub(in crate::vfs) overwrite: bool,
+    pub(crate) overwrite: bool,
     /// The client's own words about it.
-    pub(in crate::vfs) note: String,
+    pub(crate) note: String,
     /// How long it is kept after its last change, in seconds.
-    pub(in crate::vfs) keep_seconds: u64,
+    pub(crate) keep_seconds: u64,
     /// The bytes from here on were not compared with their checksum: they do not count.
-    pub(in crate::vfs) unchecked_from: Option<u64>,
+    pub(crate) unchecked_from: Option<u64>,
 }
 
 impl Record {
-    pub(in crate::vfs) fn new(path: &VirtualPath, length: Option<u64>, keep: Duration) -> Self {
+    pub(crate) fn new(path: &VirtualPath, length: Option<u64>, keep: Duration) -> Self {
         Self {
             path: path.as_bytes().to_vec(),
             length,
@@ -53,12 +53,12 @@ impl Record {
     }
 
     /// Where it goes.
-    pub(in crate::vfs) fn path(&self) -> Result<VirtualPath, VfsError> {
+    pub(crate) fn path(&self) -> Result<VirtualPath, VfsError> {
         VirtualPath::parse(&self.path).map_err(|error| VfsError::InvalidName(error.to_string()))
     }
 
     /// When it expires, if its bytes were changed last at `changed`.
-    pub(in crate::vfs) fn expires_at(&self, changed: UnixMillis) -> UnixMillis {
+    pub(crate) fn expires_at(&self, changed: UnixMillis) -> UnixMillis {
         end_of(changed, Duration::from_secs(self.keep_seconds))
     }
 }
@@ -125,13 +125,13 @@ impl Record {
 }
 
 /// A record that nobody else has while it lives.
-pub(in crate::vfs) struct Locked {
-    pub(in crate::vfs) file: OwnedFd,
-    pub(in crate::vfs) record: Record,
+pub(crate) struct Locked {
+    pub(crate) file: OwnedFd,
+    pub(crate) record: Record,
 }
 
 /// What a look for a record comes to.
-pub(in crate::vfs) enum Looked {
+pub(crate) enum Looked {
     /// There is none.
     Missing,
     /// Somebody goes on with the upload at this moment.
@@ -147,7 +147,7 @@ fn name_of(id: u128) -> String {
 }
 
 /// The ids of the uploads in an account's staging folder.
-pub(in crate::vfs) fn ids_in(folder: &OwnedFd) -> Result<Vec<u128>, VfsError> {
+pub(crate) fn ids_in(folder: &OwnedFd) -> Result<Vec<u128>, VfsError> {
     let ids = behind(folder, PREFIX)?;
     Ok(ids.iter().filter_map(|id| u128::from_str_radix(id, 16).ok()).collect())
 }
@@ -165,12 +165,12 @@ fn behind(folder: &OwnedFd, prefix: &str) -> Result<Vec<String>, VfsError> {
 }
 
 /// Whether there is a record of this upload.
-pub(in crate::vfs) fn is_there(folder: &OwnedFd, id: u128) -> bool {
+pub(crate) fn is_there(folder: &OwnedFd, id: u128) -> bool {
     state_at(folder, name_of(id).as_bytes()).is_ok()
 }
 
 /// Locks a record and reads it. The lock ends with the descriptor, so with a killed process too.
-pub(in crate::vfs) fn lock(folder: &OwnedFd, id: u128) -> Result<Looked, VfsError> {
+pub(crate) fn lock(folder: &OwnedFd, id: u128) -> Result<Looked, VfsError> {
     let name = name_of(id);
     let flags = OFlags::RDWR | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     for _ in 0..ATTEMPTS_MAX {
@@ -213,7 +213,7 @@ fn read(file: &OwnedFd) -> Result<Record, VfsError> {
 
 /// Puts a record in the place of the one that was there, whole or not at all, and locked from the beginning; it is on
 /// stable storage when this answers.
-pub(in crate::vfs) fn write(folder: &OwnedFd, id: u128, record: &Record) -> Result<OwnedFd, VfsError> {
+pub(crate) fn write(folder: &OwnedFd, id: u128, record: &Record) -> Result<OwnedFd, VfsError> {
     let failed = |errno| map_errno("writing the upload's record", errno);
     let text = record.to_bytes()?;
     if text.len() > RECORD_BYTES_MAX {
@@ -246,7 +246,7 @@ pub(in crate::vfs) fn write(folder: &OwnedFd, id: u128, record: &Record) -> Resu
 }
 
 /// The names in an account's staging folder are on stable storage when this answers.
-pub(in crate::vfs) fn sync(folder: &OwnedFd) -> Result<(), VfsError> {
+pub(crate) fn sync(folder: &OwnedFd) -> Result<(), VfsError> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     rustix::fs::openat(folder, ".", flags, Mode::empty())
         .and_then(rustix::fs::fsync)
@@ -254,12 +254,12 @@ pub(in crate::vfs) fn sync(folder: &OwnedFd) -> Result<(), VfsError> {
 }
 
 /// The record goes.
-pub(in crate::vfs) fn forget(folder: &OwnedFd, id: u128) {
+pub(crate) fn forget(folder: &OwnedFd, id: u128) {
     let _ = rustix::fs::unlinkat(folder, name_of(id), AtFlags::empty());
 }
 
 /// The staged bytes of an upload and then its record go.
-pub(in crate::vfs) fn remove(folder: &OwnedFd, id: u128) -> Result<(), VfsError> {
+pub(crate) fn remove(folder: &OwnedFd, id: u128) -> Result<(), VfsError> {
     let target = Target::of_upload(id);
     for name in names_in(folder, |name| name.target == target)? {
         match rustix::fs::unlinkat(folder, name.to_bytes(), AtFlags::empty()) {
@@ -324,7 +324,7 @@ fn forget_unfinished(folder: &OwnedFd, now: UnixMillis) -> Result<u64, VfsError>
 }
 
 /// What the clock shows by which the files of a staging folder are dated: that of the file server, where there is one.
-pub(in crate::vfs) fn now_on(folder: &OwnedFd) -> Result<UnixMillis, VfsError> {
+pub(crate) fn now_on(folder: &OwnedFd) -> Result<UnixMillis, VfsError> {
     let failed = |errno| map_errno("asking for the storage's time", errno);
     // What a killed node leaves of it is cleaned as a record is that was not finished.
     let name = format!("{UNFINISHED}now-{:08x}", random_bits()?);
@@ -337,7 +337,7 @@ pub(in crate::vfs) fn now_on(folder: &OwnedFd) -> Result<UnixMillis, VfsError> {
 
 /// When an upload was changed last: its bytes, or what is known of it. Its record is locked, so that nobody goes on with
 /// it meanwhile: bytes that were looked for before may have another name by now.
-pub(in crate::vfs) fn changed(folder: &OwnedFd, id: u128, record: &OwnedFd) -> Result<UnixMillis, VfsError> {
+pub(crate) fn changed(folder: &OwnedFd, id: u128, record: &OwnedFd) -> Result<UnixMillis, VfsError> {
     let failed = |errno| map_errno("looking at the upload", errno);
     let mut changed = state_of(record).map_err(failed)?.attributes.modified;
     let target = Target::of_upload(id);
@@ -359,8 +359,9 @@ pub(in crate::vfs) fn changed(folder: &OwnedFd, id: u128, record: &OwnedFd) -> R
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use argosy_model::clock::Clock;
+
     use super::*;
-    use crate::clock::Clock;
 
     /// As the first release writes it. Never changed: a later one reads it, and writes it as long as this one may read.
     const FROZEN: &str = r#"{"version":1,"path":[47,97,255],"length":12,"overwrite":true,"note":"a \"b\"","keep_seconds":3600,"unchecked_from":null}"#;

@@ -9,12 +9,12 @@ use rustix::fs::AtFlags;
 use rustix::io::Errno;
 
 use super::{RESERVED_ATTRIBUTE, Root, StagedName, Target, map_errno, random, resume_record, split, state_at};
-use crate::vfs::local::{FaultPoint, FileState, rename_no_replace, state_now};
-use crate::vfs::{Inner, VfsError};
+use crate::local::{FaultPoint, FileState, rename_no_replace, state_now};
+use crate::{Inner, VfsError};
 
 /// Removes what has the name `rel`, which lies in `folder`, if it `is_meant`; whether it was removed. It is taken aside into
 /// `staging`, a folder of the same file system, and looked at there once more: what came after the first look is put back.
-pub(in crate::vfs) fn remove_if(
+pub(crate) fn remove_if(
     inner: &Inner,
     (folder, rel): (&OwnedFd, &[u8]),
     staging: &OwnedFd,

@@ -7,23 +7,23 @@
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
+use argosy_events::{Event, FileVerb};
+use argosy_model::catalog::Operation;
+use argosy_model::path::VirtualPath;
+use argosy_session::{CloseReason, Session};
 use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::{AtFlags, Gid, Mode};
 use rustix::io::Errno;
 use tokio::sync::oneshot;
 
 use super::{StagedName, Target, folder_of, other_file_system, own_staging_folder, random};
-use crate::catalog::Operation;
-use crate::events::{Event, FileVerb};
-use crate::path::VirtualPath;
-use crate::session::{CloseReason, Session};
-use crate::vfs::limits::ATTEMPTS_MAX;
-use crate::vfs::local::{
+use crate::limits::ATTEMPTS_MAX;
+use crate::local::{
     FaultPoint, FileState, Root, join, map_errno, remove_all, rename_no_replace, split, state_at, state_of,
 };
-use crate::vfs::path_ops::{FOLDER_MODE, free_for_folder};
-use crate::vfs::resolve::{MountedPath, OpContext, ResolvedPath};
-use crate::vfs::{Inner, Vfs, VfsError};
+use crate::path_ops::{FOLDER_MODE, free_for_folder};
+use crate::resolve::{MountedPath, OpContext, ResolvedPath};
+use crate::{Inner, Vfs, VfsError};
 
 /// The mode bit by which what is made in a folder gets its group.
 const SET_GROUP_ID: u32 = 0o2000;
@@ -38,7 +38,7 @@ pub struct UnseenFolder {
 }
 
 /// What all that is done in the folder holds; the last to let go of it removes what has no name by then.
-pub(in crate::vfs) struct StagedDir {
+pub(crate) struct StagedDir {
     inner: Arc<Inner>,
     /// Where it will be.
     place: MountedPath,
@@ -171,17 +171,12 @@ fn make(asker: &OpContext, spot: &ResolvedPath) -> Result<(OwnedFd, Vec<u8>), Vf
 
 impl StagedDir {
     /// Whether `path` is the folder's, or that of something in it.
-    pub(in crate::vfs) fn holds(&self, path: &VirtualPath) -> bool {
+    pub(crate) fn holds(&self, path: &VirtualPath) -> bool {
         path.is_within(&self.place.path)
     }
 
     /// Looks at a place in it; runs on the pool. There are no links in it.
-    pub(in crate::vfs) fn spot(
-        &self,
-        asker: &OpContext,
-        root: Root,
-        place: MountedPath,
-    ) -> Result<ResolvedPath, VfsError> {
+    pub(crate) fn spot(&self, asker: &OpContext, root: Root, place: MountedPath) -> Result<ResolvedPath, VfsError> {
         self.check_mounted(asker)?;
         let below = place.path.below(&self.place.path).unwrap_or_default();
         let path = self.path.join(below);
@@ -194,7 +189,7 @@ impl StagedDir {
     }
 
     /// Writes down what was done in it, once it can be seen.
-    pub(in crate::vfs) fn record(&self, event: Event) {
+    pub(crate) fn record(&self, event: Event) {
         match self.events().as_mut() {
             Some(events) => events.push(event),
             None => self.inner.journal.record(event),

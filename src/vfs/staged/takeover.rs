@@ -13,12 +13,12 @@ use rustix::io::Errno;
 use super::partial::{self, names_in, open_again, whole_of};
 use super::resume_record::{self, Looked};
 use super::{MODE_MASK, StagedName, Target, hash, map_errno, random, rename_in, staging_folder, state_of, target_of};
-use crate::vfs::limits::{
+use crate::limits::{
     COPY_AT_ONCE_BYTES_MAX, COPY_BUFFER_BYTES, COPY_LOOK_EVERY, COPY_STEP_BYTES, COPY_TURN, QUIET_MILLIS,
 };
-use crate::vfs::local::{self, FaultPoint, FileState, check_reserve};
-use crate::vfs::resolve::{MountedPath, OpContext};
-use crate::vfs::{AttributeChange, VfsError};
+use crate::local::{self, FaultPoint, FileState, check_reserve};
+use crate::resolve::{MountedPath, OpContext};
+use crate::{AttributeChange, VfsError};
 
 /// A long copy between two turns.
 struct Copying {
@@ -66,11 +66,7 @@ pub(super) fn take_copy(
 
 /// Copies what another node may still write to of the upload to `place`, or of the one in steps with this id, until it
 /// lies there as one that was kept, which anyone may go on in. Each turn waits for one of the threads for long work.
-pub(in crate::vfs) async fn bring(
-    asker: &OpContext,
-    place: &MountedPath,
-    upload: Option<u128>,
-) -> Result<(), VfsError> {
+pub(crate) async fn bring(asker: &OpContext, place: &MountedPath, upload: Option<u128>) -> Result<(), VfsError> {
     let _slot = asker.inner.slots.take(&asker.session)?;
     let pool = asker.inner.pool(&place.storage);
     let quiet = Duration::from_millis(QUIET_MILLIS.unsigned_abs());

@@ -1,14 +1,14 @@
 //! Attributes: what can be changed, what never is.
 
+use argosy_model::catalog::Operation::{Append, List, Overwrite, SetAttributes, Write};
+use argosy_model::clock::UnixMillis;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use rustix::io::Errno;
 
 use super::fixture::{House, User, grant, path, resuming, writing};
-use crate::catalog::Operation::{Append, List, Overwrite, SetAttributes, Write};
-use crate::clock::UnixMillis;
-use crate::vfs::local::FaultPoint;
-use crate::vfs::{AttributeChange, VfsError};
+use crate::local::FaultPoint;
+use crate::{AttributeChange, VfsError};
 
 async fn set(user: &User, at: &str, change: AttributeChange) -> Result<(), VfsError> {
     user.vfs.set_attributes(&user.session, &path(at), &change).await
@@ -107,7 +107,7 @@ async fn set_id_bits_are_never_set() {
     let alice = User::alice(&house);
     set(&alice, "/a", mode(0o6755)).await.unwrap();
     assert_eq!(alice.lstat("/a").await.unwrap().mode, 0o755);
-    let options = crate::vfs::OpenOptions {
+    let options = crate::OpenOptions {
         mode: Some(0o6711),
         ..writing()
     };
@@ -190,7 +190,7 @@ async fn who_may_only_append_cuts_nothing_by_the_open_file_either() {
     house.grants(vec![grant("/", &[Append, SetAttributes])]);
     house.put("log", b"one");
     let alice = User::alice(&house);
-    let appending = crate::vfs::OpenOptions {
+    let appending = crate::OpenOptions {
         append: true,
         ..resuming()
     };

@@ -1,11 +1,11 @@
 //! What is done for a client that has hung up is told all the same.
 
+use argosy_events::Journal;
 use bytes::Bytes;
 use futures_util::FutureExt;
 
 use super::fixture::{House, User, path, resuming};
-use crate::events::Journal;
-use crate::vfs::AttributeChange;
+use crate::AttributeChange;
 
 #[tokio::test]
 async fn a_change_whose_client_hangs_up_meanwhile_is_told_in_its_event() {

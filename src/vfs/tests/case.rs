@@ -1,10 +1,11 @@
 //! Storages whose file system ignores case. The folders here do not: both spellings are there, so that a refusal is the
 //! decision's and not the disk's.
 
+use argosy_model::catalog::{Grant, Operation, Operations};
+
 use super::fixture::{House, User, account, grant, mount, name, path, writing};
-use crate::catalog::{Grant, Operation, Operations};
-use crate::vfs::VfsError;
-use crate::vfs::case::{have_second_spellings, may_be_anothers};
+use crate::VfsError;
+use crate::case::{have_second_spellings, may_be_anothers};
 
 /// `alice` may do everything but read below `/secret`, which is there in two spellings.
 fn house() -> House {

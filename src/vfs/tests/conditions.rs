@@ -4,15 +4,15 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use argosy_model::catalog::Operation;
 use parking_lot::Mutex;
 use rustix::io::Errno;
 
 use super::fixture::{House, User, grant};
 use super::takeover::{node_that_stops, wait_for};
-use crate::catalog::Operation;
-use crate::vfs::limits::TURN_ATTEMPTS_MAX;
-use crate::vfs::local::{FaultPoint, Faults};
-use crate::vfs::{OpenFile, Vfs, VfsError};
+use crate::limits::TURN_ATTEMPTS_MAX;
+use crate::local::{FaultPoint, Faults};
+use crate::{OpenFile, Vfs, VfsError};
 
 /// Begins an upload to `/a` that may replace the content `old` only.
 async fn in_place_of_old(user: &User, content: &[u8]) -> OpenFile {

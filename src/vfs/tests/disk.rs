@@ -4,46 +4,15 @@ use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use argosy_model::catalog::Durability;
+use argosy_model::units::ByteSize;
 use bytes::Bytes;
 use rustix::io::Errno;
 
 use super::fixture::{House, User, name, path, reading, resuming, writing};
-use crate::catalog::{Durability, ViewSource};
-use crate::clock::Clock;
-use crate::events::Journal;
-use crate::units::ByteSize;
-use crate::vfs::limits::{READ_INLINE_BYTES_MAX, WRITE_BYTES_MAX};
-use crate::vfs::local::{FaultPoint, Faults};
-use crate::vfs::{AttributeChange, Vfs, VfsError};
-
-impl Vfs {
-    /// One whose disk is full while `is_full` says so, for tests of protocols.
-    pub(crate) fn on_a_disk(
-        view: ViewSource,
-        clock: Clock,
-        journal: Journal,
-        is_full: impl Fn() -> bool + Send + Sync + 'static,
-    ) -> Self {
-        Self::on_a_slow_disk(view, clock, journal, is_full, || {})
-    }
-
-    /// The same, whose fsync of a file begins once `sync` has returned.
-    pub(crate) fn on_a_slow_disk(
-        view: ViewSource,
-        clock: Clock,
-        journal: Journal,
-        is_full: impl Fn() -> bool + Send + Sync + 'static,
-        sync: impl Fn() + Send + Sync + 'static,
-    ) -> Self {
-        let plan = move |at| {
-            if at == FaultPoint::SyncFile {
-                sync();
-            }
-            (at == FaultPoint::Write && is_full()).then_some(Errno::NOSPC)
-        };
-        Self::with_faults(view, clock, journal, 1, Faults::planned(plan))
-    }
-}
+use crate::limits::{READ_INLINE_BYTES_MAX, WRITE_BYTES_MAX};
+use crate::local::{FaultPoint, Faults};
+use crate::{AttributeChange, VfsError};
 
 #[tokio::test]
 async fn a_failed_fsync_fails_that_upload_which_is_not_published_and_fsync_is_not_tried_again() {

@@ -3,22 +3,22 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use argosy_events::Journal;
+use argosy_model::catalog::testing::object;
+use argosy_model::catalog::{Account, Durability, Grant, GrantScope, Mount, Operation, Operations, Storage, View};
+use argosy_model::clock::Clock;
+use argosy_model::ids::{Name, SessionId};
+use argosy_model::path::VirtualPath;
+use argosy_model::units::ByteSize;
+use argosy_session::{Credential, NewSession, Principal, Registry, Session, testing};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rustix::io::Errno;
 use tempfile::TempDir;
 
-use crate::catalog::testing::object;
-use crate::catalog::{Account, Durability, Grant, GrantScope, Mount, Operation, Operations, Storage, View};
-use crate::clock::Clock;
-use crate::events::Journal;
-use crate::ids::{Name, SessionId};
-use crate::path::VirtualPath;
-use crate::session::{Credential, NewSession, Principal, Registry, Session, testing};
-use crate::units::ByteSize;
-use crate::vfs::local::{FaultPoint, Faults, STAGING};
-use crate::vfs::pool::Pool;
-use crate::vfs::{Attributes, Listing, OpenFile, OpenOptions, Vfs, VfsError};
+use crate::local::{FaultPoint, Faults, STAGING};
+use crate::pool::Pool;
+use crate::{Attributes, Listing, OpenFile, OpenOptions, Vfs, VfsError};
 
 /// A cluster's files in one temporary folder: storage `disk` with the accounts `alice` and `bob`.
 pub(super) struct House {
@@ -338,7 +338,7 @@ impl User {
 
     /// Keeps all threads of the pool until the barrier is waited for: what is asked of the storage then waits too.
     pub(super) fn keep_storage_busy(&self) -> Arc<std::sync::Barrier> {
-        use crate::vfs::limits::POOL_THREADS_MAX;
+        use crate::limits::POOL_THREADS_MAX;
         let barrier = Arc::new(std::sync::Barrier::new(POOL_THREADS_MAX + 1));
         for _ in 0..POOL_THREADS_MAX {
             let barrier = barrier.clone();
@@ -353,7 +353,7 @@ impl User {
 
     /// Waits until all that was handed to the pool before is done.
     pub(super) async fn settle(&self) {
-        use crate::vfs::limits::POOL_THREADS_MAX;
+        use crate::limits::POOL_THREADS_MAX;
         // Each of these jobs holds one thread until all run: what was queued before is done by then.
         let barrier = Arc::new(std::sync::Barrier::new(POOL_THREADS_MAX));
         let jobs: Vec<_> = (0..POOL_THREADS_MAX)

@@ -7,8 +7,8 @@ use bytes::Bytes;
 
 use super::fixture::{House, User, resuming};
 use super::takeover::{node_that_stops, wait_for};
-use crate::vfs::local::FaultPoint;
-use crate::vfs::{OpenFile, OpenOptions};
+use crate::local::FaultPoint;
+use crate::{OpenFile, OpenOptions};
 
 #[tokio::test]
 async fn two_handles_that_append_to_a_new_file_do_not_write_over_each_other() {

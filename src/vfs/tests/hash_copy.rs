@@ -2,14 +2,14 @@
 
 use std::sync::{Arc, OnceLock};
 
+use argosy_model::catalog::Operation::{self, List, Overwrite, Read, Write};
+use argosy_session::{CloseReason, Session};
 use rustix::io::Errno;
 
 use super::fixture::{House, User, account, grant, mount, name, path, reading, writing};
-use crate::catalog::Operation::{self, List, Overwrite, Read, Write};
-use crate::session::{CloseReason, Session};
-use crate::vfs::limits::{CONTENT_READ_BYTES, STORE_AHEAD_BYTES};
-use crate::vfs::local::{FaultPoint, Faults};
-use crate::vfs::{AttributeChange, Hash, Hashing, OpenOptions, VfsError};
+use crate::limits::{CONTENT_READ_BYTES, STORE_AHEAD_BYTES};
+use crate::local::{FaultPoint, Faults};
+use crate::{AttributeChange, Hash, Hashing, OpenOptions, VfsError};
 
 fn all(hash: Hash) -> Hashing {
     Hashing {
@@ -421,7 +421,7 @@ async fn a_link_has_times_of_its_own_and_nothing_else_to_set() {
         alice.vfs.set_link_attributes(&alice.session, &path(at), &change).await
     };
     let before = alice.lstat("/a").await.unwrap();
-    let at = crate::clock::UnixMillis(1_000_000_000_000);
+    let at = argosy_model::clock::UnixMillis(1_000_000_000_000);
     let times = AttributeChange {
         times: Some((at, at)),
         ..AttributeChange::default()

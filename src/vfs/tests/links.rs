@@ -2,10 +2,11 @@
 
 use std::os::unix::fs::symlink;
 
+use argosy_events::Journal;
+use argosy_model::catalog::Operation::{self, Append, Delete, Links, List, Overwrite, Read, SetAttributes, Write};
+
 use super::fixture::{House, User, account, grant, mount, path, writing};
-use crate::catalog::Operation::{self, Append, Delete, Links, List, Overwrite, Read, SetAttributes, Write};
-use crate::events::Journal;
-use crate::vfs::{FileType, VfsError};
+use crate::{FileType, VfsError};
 
 async fn link(user: &User, target: &str, at: &str) -> Result<(), VfsError> {
     user.vfs.make_link(&user.session, target.as_bytes(), &path(at)).await

@@ -1,8 +1,9 @@
 //! Listings: batches, mounts, names as bytes.
 
+use argosy_model::catalog::Operation::{List, Read};
+
 use super::fixture::{House, User, account, grant, mount};
-use crate::catalog::Operation::{List, Read};
-use crate::vfs::{FileType, VfsError};
+use crate::{FileType, VfsError};
 
 #[tokio::test]
 async fn a_folder_is_listed_in_batches_without_dots() {
@@ -62,7 +63,7 @@ async fn names_are_bytes() {
     let alice = User::alice(&house);
     let entries = alice.list("/").await.unwrap().next(10).await.unwrap();
     assert!(entries.iter().any(|entry| &entry.name[..] == odd));
-    let odd = crate::path::VirtualPath::parse(&[b"/", &odd[..]].concat()).unwrap();
+    let odd = argosy_model::path::VirtualPath::parse(&[b"/", &odd[..]].concat()).unwrap();
     assert_eq!(alice.vfs.attributes(&alice.session, &odd, true).await.unwrap().size, 3);
 }
 

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use argosy_model::clock::{Clock, UnixMillis};
 use bytes::Bytes;
 
 use super::fixture::{House, User, account, resuming};
-use crate::clock::{Clock, UnixMillis};
-use crate::vfs::{OpenOptions, VfsError};
+use crate::{OpenOptions, VfsError};
 
 const OLD: &[u8] = b"the old file";
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tempfile::TempDir;
 
 use super::fixture::{House, User, path, reading, resuming};
-use crate::vfs::VfsError;
+use crate::VfsError;
 
 /// Gives the storage an empty folder as its root.
 fn move_away(house: &House) -> TempDir {

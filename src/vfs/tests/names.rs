@@ -1,10 +1,11 @@
 //! Folders, removing and renaming.
 
+use argosy_events::Journal;
+use argosy_model::catalog::Operation::{self, List, Overwrite, Read, Rename, Write};
+use argosy_model::catalog::{Grant, GrantScope, Operations};
+
 use super::fixture::{House, User, account, grant, mount, path};
-use crate::catalog::Operation::{self, List, Overwrite, Read, Rename, Write};
-use crate::catalog::{Grant, GrantScope, Operations};
-use crate::events::Journal;
-use crate::vfs::VfsError;
+use crate::VfsError;
 
 #[tokio::test]
 async fn folders_are_made_and_removed_when_empty() {
@@ -94,7 +95,7 @@ async fn a_rename_without_no_replace_in_the_file_system_still_replaces_nothing()
     house.put("a", b"a");
     house.put("b", b"b");
     house.put("dir/x", b"x");
-    let point = crate::vfs::local::FaultPoint::RenameNoReplace;
+    let point = crate::local::FaultPoint::RenameNoReplace;
     let alice = User::new(&house, &house.node_failing(point, rustix::io::Errno::INVAL), "alice");
     assert_eq!(alice.rename("/a", "/b", false).await, Err(VfsError::Exists));
     alice.rename("/a", "/c", false).await.unwrap();

@@ -3,12 +3,12 @@
 use std::os::unix::fs::symlink;
 use std::time::Duration;
 
+use argosy_model::catalog::Operation;
+use argosy_model::catalog::Operation::*;
 use bytes::Bytes;
 
 use super::fixture::{House, User, grant, path, reading, resuming, writing};
-use crate::catalog::Operation;
-use crate::catalog::Operation::*;
-use crate::vfs::{AttributeChange, NewUpload, OpenOptions, VfsError};
+use crate::{AttributeChange, NewUpload, OpenOptions, VfsError};
 
 /// The operations of the table.
 #[derive(Debug, Clone, Copy)]
@@ -193,7 +193,7 @@ async fn an_account_that_is_removed_disabled_or_expired_does_nothing() {
     let house = house();
     let alice = User::alice(&house);
     let mut spec = super::fixture::account("/alice");
-    spec.expires_at = Some(crate::clock::UnixMillis(1));
+    spec.expires_at = Some(argosy_model::clock::UnixMillis(1));
     house.account("alice", spec);
     assert!(matches!(alice.lstat("/dir").await, Err(VfsError::Revoked(_))));
     house.change(|view| {

@@ -3,16 +3,16 @@
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
+use argosy_events::{Event, Journal};
+use argosy_model::catalog::Operation::{self, List, Read};
+use argosy_model::catalog::{Account, Durability, Restrictions};
+use argosy_model::units::ByteSize;
+use argosy_session::CloseReason;
 use bytes::Bytes;
 
 use super::fixture::{House, User, account, grant, reading, writing};
-use crate::catalog::Operation::{self, List, Read};
-use crate::catalog::{Account, Durability, Restrictions};
-use crate::events::{Event, Journal};
-use crate::session::CloseReason;
-use crate::units::ByteSize;
-use crate::vfs::limits::{AS_FOUND_MAX, READ_BYTES_MAX};
-use crate::vfs::{AttributeChange, OpenOptions, VfsError, fast_path};
+use crate::limits::{AS_FOUND_MAX, READ_BYTES_MAX};
+use crate::{AttributeChange, OpenOptions, VfsError, fast_path};
 
 #[tokio::test]
 async fn a_read_gives_fewer_bytes_only_at_the_end() {

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use argosy_model::catalog::Durability;
+use argosy_session::CloseReason;
 use bytes::Bytes;
 
 use super::fixture::{House, User, account, mount, name, resuming};
 use super::takeover::{node_that_stops, wait_for};
-use crate::catalog::Durability;
-use crate::session::CloseReason;
-use crate::vfs::VfsError;
-use crate::vfs::local::FaultPoint;
+use crate::VfsError;
+use crate::local::FaultPoint;
 
 /// `alice` and `eve`, who have the same home, with a folder `/in/deep` in it.
 async fn two(house: &House) -> (User, User) {

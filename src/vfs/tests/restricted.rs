@@ -2,16 +2,18 @@
 
 use std::time::{Duration, Instant};
 
+use argosy_model::catalog::fields::pattern::{Scope, Syntax};
+use argosy_model::catalog::testing::object;
+use argosy_model::catalog::{
+    Grant, GrantScope, Group, Operation, Operations, Pattern, Restrictions, Service, Settings,
+};
+use argosy_model::units::{ByteSize, TimeSpan};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use parking_lot::Mutex;
 
 use super::fixture::{House, User, account, grant, mount, name, path, reading, resuming, writing};
-use crate::catalog::pattern::{Scope, Syntax};
-use crate::catalog::testing::object;
-use crate::catalog::{Grant, GrantScope, Group, Operation, Operations, Pattern, Restrictions, Service, Settings};
-use crate::units::{ByteSize, TimeSpan};
-use crate::vfs::{AttributeChange, OpenFile, OpenOptions, VfsError};
+use crate::{AttributeChange, OpenFile, OpenOptions, VfsError};
 
 fn limited(house: &House, restrictions: Restrictions) {
     let mut spec = account("/alice");
@@ -313,7 +315,7 @@ async fn who_waits_for_a_rate_is_let_go_when_the_session_ends() {
     let waiting = file.write_at(0, Bytes::from_static(b"x"));
     let (ended, ()) = tokio::join!(waiting, async {
         tokio::task::yield_now().await;
-        alice.session.close(crate::session::CloseReason::Administrator);
+        alice.session.close(argosy_session::CloseReason::Administrator);
     });
     assert!(matches!(ended, Err(VfsError::Revoked(_))), "{ended:?}");
 }

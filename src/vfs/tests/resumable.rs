@@ -3,16 +3,16 @@
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
+use argosy_model::catalog::Operation::{List, Read, Write};
+use argosy_model::catalog::{AccountToken, TokenRights, TokenScope};
+use argosy_model::clock::{Clock, UnixMillis};
+use argosy_session::Credential;
 use bytes::Bytes;
 
 use super::fixture::{House, User, account, grant, name, path};
-use crate::catalog::Operation::{List, Read, Write};
-use crate::catalog::{AccountToken, TokenRights, TokenScope};
-use crate::clock::{Clock, UnixMillis};
-use crate::session::Credential;
-use crate::vfs::limits::{COPY_AT_ONCE_BYTES_MAX, STEP_UPLOADS_MAX};
-use crate::vfs::staged::takeover;
-use crate::vfs::{Cleaned, NewUpload, ResumableUpload, VfsError};
+use crate::limits::{COPY_AT_ONCE_BYTES_MAX, STEP_UPLOADS_MAX};
+use crate::staged::takeover;
+use crate::{Cleaned, NewUpload, ResumableUpload, VfsError};
 
 /// An upload of `length` bytes that is kept for an hour.
 fn new_upload(at: &str, length: usize) -> NewUpload {

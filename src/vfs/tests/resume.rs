@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use argosy_model::clock::{Clock, UnixMillis};
 use bytes::Bytes;
 use futures_util::FutureExt;
 
 use super::fixture::{House, User, reading, resuming, writing};
-use crate::clock::{Clock, UnixMillis};
-use crate::vfs::local::{FaultPoint, Faults};
-use crate::vfs::{Cleaned, OpenOptions, VfsError};
+use crate::local::{FaultPoint, Faults};
+use crate::{Cleaned, OpenOptions, VfsError};
 
 #[tokio::test]
 async fn an_interrupted_upload_is_kept_and_shown_with_its_size_only_to_its_account() {
@@ -62,7 +62,7 @@ async fn reading_a_kept_partial_is_refused() {
     let alice = User::alice(&house);
     let file = alice.begin("/big", b"12345").await;
     alice.interrupt(file).await;
-    let refused = VfsError::Denied(crate::catalog::Operation::Read);
+    let refused = VfsError::Denied(argosy_model::catalog::Operation::Read);
     assert_eq!(alice.open("/big", &reading()).await.err(), Some(refused));
 }
 

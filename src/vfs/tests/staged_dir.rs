@@ -4,13 +4,13 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use argosy_events::Journal;
+use argosy_model::catalog::Operation;
 use rustix::io::Errno;
 
 use super::fixture::{House, User, grant, path, resuming};
-use crate::catalog::Operation;
-use crate::events::Journal;
-use crate::vfs::local::{FaultPoint, Faults};
-use crate::vfs::{Cleaned, OpenOptions, UnseenFolder, VfsError};
+use crate::local::{FaultPoint, Faults};
+use crate::{Cleaned, OpenOptions, UnseenFolder, VfsError};
 
 async fn begin(alice: &User, at: &str) -> Result<UnseenFolder, VfsError> {
     alice.vfs.begin_folder(&alice.session, &path(at)).await

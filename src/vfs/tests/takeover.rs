@@ -4,17 +4,17 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
+use argosy_model::clock::{Clock, UnixMillis};
+use argosy_session::CloseReason;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rustix::io::Errno;
 
 use super::fixture::{House, User, path, resuming, writing};
-use crate::clock::{Clock, UnixMillis};
-use crate::session::CloseReason;
-use crate::vfs::limits::{COPY_AT_ONCE_BYTES_MAX, COPY_STEP_BYTES, POOL_THREADS_MAX, QUIET_MILLIS};
-use crate::vfs::local::{FaultPoint, Faults};
-use crate::vfs::staged::partial;
-use crate::vfs::{Cleaned, OpenOptions, Vfs, VfsError};
+use crate::limits::{COPY_AT_ONCE_BYTES_MAX, COPY_STEP_BYTES, POOL_THREADS_MAX, QUIET_MILLIS};
+use crate::local::{FaultPoint, Faults};
+use crate::staged::partial;
+use crate::{Cleaned, OpenOptions, Vfs, VfsError};
 
 /// A node that stops at `point`, after it was looked whether the upload still is its own, when it comes there the
 /// `nth` time; it says so and waits to be told to go on.

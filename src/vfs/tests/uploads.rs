@@ -1,11 +1,11 @@
 //! Uploads that end in order: staged, published at their end, whole.
 
+use argosy_model::catalog::Operation::{self, List, Read, Write};
+use argosy_session::CloseReason;
 use bytes::Bytes;
 
 use super::fixture::{House, User, grant, reading, resuming, writing};
-use crate::catalog::Operation::{self, List, Read, Write};
-use crate::session::CloseReason;
-use crate::vfs::{AttributeChange, OpenOptions, VfsError};
+use crate::{AttributeChange, OpenOptions, VfsError};
 
 #[tokio::test]
 async fn a_new_file_is_staged_and_published_whole_at_its_end() {
@@ -209,8 +209,8 @@ async fn a_file_that_came_in_the_place_of_a_reservation_is_not_replaced_without_
     let house = House::new();
     house.grants(vec![grant("/", &[Write, List, Read])]);
     let reserved = house.on_disk("only");
-    let faults = crate::vfs::local::Faults::planned(move |at| {
-        if at == crate::vfs::local::FaultPoint::SyncFile {
+    let faults = crate::local::Faults::planned(move |at| {
+        if at == crate::local::FaultPoint::SyncFile {
             std::fs::write(&reserved, b"somebody's").unwrap();
         }
         None
@@ -265,7 +265,7 @@ async fn a_name_that_appeared_is_not_replaced_without_the_right_to_overwrite() {
     for refuses_no_replace in [false, true] {
         let house = House::new();
         house.grants(vec![grant("/", &[Write, List, Read])]);
-        let point = crate::vfs::local::FaultPoint::RenameNoReplace;
+        let point = crate::local::FaultPoint::RenameNoReplace;
         let node = if refuses_no_replace {
             house.node_failing(point, rustix::io::Errno::INVAL)
         } else {
@@ -379,8 +379,8 @@ async fn an_upload_revoked_during_its_fsync_is_not_published() {
     let house = House::new();
     let session = house.session("alice");
     let closed = session.clone();
-    let faults = crate::vfs::local::Faults::planned(move |at| {
-        if at == crate::vfs::local::FaultPoint::SyncFile {
+    let faults = crate::local::Faults::planned(move |at| {
+        if at == crate::local::FaultPoint::SyncFile {
             closed.close(CloseReason::Administrator);
         }
         None
@@ -395,9 +395,9 @@ async fn an_upload_revoked_during_its_fsync_is_not_published() {
 #[test]
 fn handles_can_be_shared_between_tasks() {
     fn shared<T: Send + Sync>() {}
-    shared::<crate::vfs::Vfs>();
-    shared::<crate::vfs::OpenFile>();
-    shared::<crate::vfs::Listing>();
+    shared::<crate::Vfs>();
+    shared::<crate::OpenFile>();
+    shared::<crate::Listing>();
 }
 
 #[tokio::test]

@@ -1,24 +1,24 @@
 //! Parses the credentials of an account: its password, SSH keys and tokens.
 
+use argosy_auth::ssh_algorithms::DSA;
+use argosy_auth::{parse_users_key, password_policy};
+use argosy_model::catalog::limits::{FORMER_PASSWORDS_MAX, KEYS_MAX, TEXT_BYTES_MAX, TOKENS_MAX};
+use argosy_model::catalog::{Account, AccountToken, AuthorizedKey, PasswordState, TokenRights, TokenScope};
+use argosy_model::clock::UnixMillis;
+use argosy_model::ids::Name;
+use argosy_model::path::VirtualPath;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::admin::crypto::{self, fingerprint};
-use crate::admin::dto::credentials::{Password, Plaintext, TokenHash, Update};
-use crate::admin::dto::{Export, Extension, Request};
-use crate::admin::problem::Problem;
-use crate::auth::ssh_algorithms::DSA;
-use crate::auth::{parse_users_key, password_policy};
-use crate::catalog::limits::{FORMER_PASSWORDS_MAX, KEYS_MAX, TEXT_BYTES_MAX, TOKENS_MAX};
-use crate::catalog::{Account, AccountToken, AuthorizedKey, PasswordState, TokenRights, TokenScope};
-use crate::clock::UnixMillis;
-use crate::ids::Name;
-use crate::path::VirtualPath;
+use crate::crypto::{self, fingerprint};
+use crate::dto::credentials::{Password, Plaintext, TokenHash, Update};
+use crate::dto::{Export, Extension, Request};
+use crate::problem::Problem;
 
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default)]
-pub(in crate::admin::dto) struct Input {
+pub(in crate::dto) struct Input {
     /// A new password, which must satisfy the password policy. Omit it to keep the current one; null removes it.
     password: Update<Plaintext>,
     /// A password hash from an export. Only owners may set it.
@@ -90,7 +90,7 @@ struct TokenFields {
 }
 
 #[derive(Serialize, JsonSchema)]
-pub(in crate::admin::dto) struct Output {
+pub(in crate::dto) struct Output {
     /// Whether a password is set.
     password_set: bool,
     /// Whether the password must be changed at the next login.

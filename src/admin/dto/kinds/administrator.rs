@@ -1,17 +1,17 @@
 //! Hashes the password of an administrator.
 
+use argosy_model::catalog::Administrator;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::admin::dto::credentials::{Plaintext, Update};
-use crate::admin::dto::{Export, Extension, Request};
-use crate::admin::limits::PASSWORD_BYTES_MIN;
-use crate::admin::problem::Problem;
-use crate::catalog::Administrator;
+use crate::dto::credentials::{Plaintext, Update};
+use crate::dto::{Export, Extension, Request};
+use crate::limits::PASSWORD_BYTES_MIN;
+use crate::problem::Problem;
 
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default)]
-pub(in crate::admin::dto) struct Input {
+pub(in crate::dto) struct Input {
     /// A new password. Omit it to keep the current one; null removes it.
     password: Update<Plaintext>,
     /// A password hash from an export. Only owners may set it.
@@ -19,7 +19,7 @@ pub(in crate::admin::dto) struct Input {
 }
 
 #[derive(Serialize, JsonSchema)]
-pub(in crate::admin::dto) struct Output {
+pub(in crate::dto) struct Output {
     /// Whether a password is set.
     password_set: bool,
 }

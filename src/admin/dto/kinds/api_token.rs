@@ -1,17 +1,17 @@
 //! Generates the secret of an API token. It is returned once, and only its hash is stored.
 
+use argosy_model::catalog::ApiToken;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::admin::crypto::{new_token, sha256};
-use crate::admin::dto::credentials::{TokenHash, internal};
-use crate::admin::dto::{Export, Extension, NoFields, Request};
-use crate::admin::problem::Problem;
-use crate::catalog::ApiToken;
+use crate::crypto::{new_token, sha256};
+use crate::dto::credentials::{TokenHash, internal};
+use crate::dto::{Export, Extension, NoFields, Request};
+use crate::problem::Problem;
 
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default)]
-pub(in crate::admin::dto) struct Input {
+pub(in crate::dto) struct Input {
     /// Generate a new secret for an existing token.
     #[schemars(extend("writeOnly" = true, "x-flag" = false))]
     rotate: bool,

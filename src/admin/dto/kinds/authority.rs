@@ -1,22 +1,22 @@
 //! Parses and verifies the keys, certificates and CRLs of a certificate authority.
 
+use argosy_auth::parse_public_key;
+use argosy_model::catalog::limits::AUTHORITY_KEYS_MAX;
+use argosy_model::catalog::{Authority, AuthorityKind};
+use argosy_model::clock::UnixMillis;
+use argosy_model::x509::{Certificate, Facts, KeyKind, RevocationFacts, RevocationList, is_signed_by};
+use argosy_net::tls;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::admin::certificates::limits::REVOCATIONS_BYTES_MAX;
-use crate::admin::certificates::{chain, pem, strong};
-use crate::admin::dto::{Extension, Request};
-use crate::admin::problem::Problem;
-use crate::auth::parse_public_key;
-use crate::catalog::limits::AUTHORITY_KEYS_MAX;
-use crate::catalog::{Authority, AuthorityKind};
-use crate::clock::UnixMillis;
-use crate::listener::tls;
-use crate::x509::{Certificate, Facts, KeyKind, RevocationFacts, RevocationList, is_signed_by};
+use crate::certificates::limits::REVOCATIONS_BYTES_MAX;
+use crate::certificates::{chain, pem, strong};
+use crate::dto::{Extension, Request};
+use crate::problem::Problem;
 
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-pub(in crate::admin::dto) struct Pem {
+pub(in crate::dto) struct Pem {
     /// TLS: the CA's certificates in PEM format; several during a key rotation.
     #[schemars(length(max = AUTHORITY_KEYS_MAX), extend("x-verbatim" = true, "x-flag" = false))]
     certificates: Vec<String>,
@@ -26,7 +26,7 @@ pub(in crate::admin::dto) struct Pem {
 }
 
 #[derive(Serialize, JsonSchema)]
-pub(in crate::admin::dto) struct Output {
+pub(in crate::dto) struct Output {
     #[serde(flatten)]
     pem: Pem,
     /// A summary of each certificate.

@@ -2,10 +2,11 @@
 
 use std::net::IpAddr;
 
-use crate::admin::dto::{CustomFilter, Export, Extension, NoFields, Request};
-use crate::admin::problem::Problem;
-use crate::admin::request::list_query::Takes;
-use crate::catalog::{Ban, BanTarget};
+use argosy_model::catalog::{Ban, BanTarget};
+
+use crate::dto::{CustomFilter, Export, Extension, NoFields, Request};
+use crate::problem::Problem;
+use crate::request::list_query::Takes;
 
 impl Extension for Ban {
     type Input = NoFields;

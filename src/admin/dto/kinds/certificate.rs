@@ -10,26 +10,26 @@
 //! After `request`, responses contain the `csr`. Once a CA has signed it, `{"chain": "PEM"}` alone completes the
 //! certificate; services present the previous one until then. A chain alone can also renew the current key's.
 
+use argosy_model::catalog::{Certificate, CertificateKey, Issued, Requested};
+use argosy_model::clock::UnixMillis;
+use argosy_model::x509::{self, KeyKind};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-use crate::admin::certificates::issue::{self, NewKey, Wanted};
-use crate::admin::certificates::limits::{PKCS12_TEXT_BYTES_MAX, SELF_SIGNED_DAYS, SELF_SIGNED_DAYS_MAX};
-use crate::admin::certificates::{self, Pair, chain, pem, pkcs12};
-use crate::admin::dto::credentials::{Plaintext, internal};
-use crate::admin::dto::{CustomFilter, Export, Extension, Request};
-use crate::admin::problem::Problem;
-use crate::admin::request::list_query::Takes;
-use crate::catalog::{Certificate, CertificateKey, Issued, Requested};
-use crate::clock::UnixMillis;
-use crate::x509::{self, KeyKind};
+use crate::certificates::issue::{self, NewKey, Wanted};
+use crate::certificates::limits::{PKCS12_TEXT_BYTES_MAX, SELF_SIGNED_DAYS, SELF_SIGNED_DAYS_MAX};
+use crate::certificates::{self, Pair, chain, pem, pkcs12};
+use crate::dto::credentials::{Plaintext, internal};
+use crate::dto::{CustomFilter, Export, Extension, Request};
+use crate::problem::Problem;
+use crate::request::list_query::Takes;
 
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default)]
-pub(in crate::admin::dto) struct Input {
+pub(in crate::dto) struct Input {
     /// The certificate chain in PEM format, leaf first.
     #[schemars(extend("x-verbatim" = true))]
     chain: Option<String>,
@@ -60,7 +60,7 @@ struct SelfSigned {
 }
 
 #[derive(Serialize, JsonSchema)]
-pub(in crate::admin::dto) struct Output {
+pub(in crate::dto) struct Output {
     /// Whether there is a chain that services can present.
     issued: bool,
     /// The certificate chain in PEM format, leaf first.

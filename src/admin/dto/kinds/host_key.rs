@@ -2,18 +2,18 @@
 //!
 //! A request that names neither another algorithm nor a private key keeps the current key pair.
 
+use argosy_model::catalog::HostKey;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::admin::crypto::{self, HostKeyAlgorithm, fingerprint};
-use crate::admin::dto::credentials::{Plaintext, Update, internal};
-use crate::admin::dto::{Export, Extension, Request};
-use crate::admin::problem::Problem;
-use crate::catalog::HostKey;
+use crate::crypto::{self, HostKeyAlgorithm, fingerprint};
+use crate::dto::credentials::{Plaintext, Update, internal};
+use crate::dto::{Export, Extension, Request};
+use crate::problem::Problem;
 
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default)]
-pub(in crate::admin::dto) struct Input {
+pub(in crate::dto) struct Input {
     /// The type of key to generate: `ed25519` (the default), `rsa-3072`, `ecdsa-nistp256`, `ecdsa-nistp384` or
     /// `ecdsa-nistp521`.
     algorithm: Option<String>,
@@ -25,7 +25,7 @@ pub(in crate::admin::dto) struct Input {
 }
 
 #[derive(Serialize, JsonSchema)]
-pub(in crate::admin::dto) struct Output {
+pub(in crate::dto) struct Output {
     /// The SHA-256 fingerprint of the public key.
     fingerprint: String,
 }
@@ -74,7 +74,7 @@ impl Extension for HostKey {
             Update::Set(line) if key.certificate.as_ref() == Some(&line) => {}
             Update::Set(line) => {
                 let parsed =
-                    crate::auth::parse_host_certificate(&line, &key.public, context.now, context.valid_at.is_none());
+                    argosy_auth::parse_host_certificate(&line, &key.public, context.now, context.valid_at.is_none());
                 key.certificate = Some(parsed.map_err(|error| request.invalid("certificate", error))?);
             }
         }

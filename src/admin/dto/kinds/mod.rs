@@ -9,8 +9,9 @@ mod certificate;
 mod host_key;
 mod service;
 
+use argosy_model::catalog::{Account, Administrator, ApiToken, Authority, Ban, Certificate, HostKey, Kind, Service};
+
 use super::KindApi;
-use crate::catalog::{Account, Administrator, ApiToken, Authority, Ban, Certificate, HostKey, Kind, Service};
 
 pub(super) fn api(kind: Kind) -> KindApi {
     match kind {

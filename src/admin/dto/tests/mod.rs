@@ -3,12 +3,12 @@
 mod passwords;
 mod services;
 
+use argosy_model::ids::Name;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::admin::crypto::{HostKeyAlgorithm, generate_host_key};
-use crate::admin::testing::Node;
-use crate::ids::Name;
+use crate::crypto::{HostKeyAlgorithm, generate_host_key};
+use crate::testing::Node;
 
 fn key(kind: Kind, name: &str) -> ObjectKey {
     ObjectKey {
@@ -504,7 +504,7 @@ fn responses_have_the_fields_of_the_output_schema() {
 #[test]
 fn every_declared_default_is_valid_input() {
     for kind in Kind::ALL {
-        crate::schema::for_each_node(&mut input_schema(kind).clone(), &mut |node| {
+        argosy_model::schema::for_each_node(&mut input_schema(kind).clone(), &mut |node| {
             for keyword in ["default", "x-min", "x-max"] {
                 if let Some(value) = node.get(keyword).filter(|value| !value.is_null()) {
                     let checked = validate::check(node, &mut value.clone(), keyword);

@@ -1,10 +1,10 @@
 use std::sync::Arc;
 
+use argosy_model::catalog::Account;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::admin::testing::Node;
-use crate::catalog::Account;
+use crate::testing::Node;
 
 fn key(name: &str) -> ObjectKey {
     ObjectKey {

@@ -1,8 +1,9 @@
 //! The SSH, FTP and HTTP sections of a service.
 
+use argosy_auth::ssh_algorithms::{self, List};
+use argosy_model::catalog::Service;
+
 use super::*;
-use crate::auth::ssh_algorithms::{self, List};
-use crate::catalog::Service;
 
 /// Builds a service whose section `section` is `value`.
 fn service(kind: &str, section: &str, value: &Value) -> Result<Service, Problem> {

@@ -4,13 +4,13 @@
 
 use std::net::IpAddr;
 
+use argosy_model::catalog::Settings;
+use argosy_model::clock::UnixMillis;
 use ipnet::Ipv6Net;
 use serde::{Deserialize, Serialize};
 
-use crate::auth::limits::WIDER_NETWORKS;
-use crate::auth::lockout::backoff::is_translated;
-use crate::catalog::Settings;
-use crate::clock::UnixMillis;
+use crate::limits::WIDER_NETWORKS;
+use crate::lockout::backoff::is_translated;
 
 /// A wider network during one span of time. Each span counts by itself: in a network of many customers somebody always
 /// mistypes, and a count that only a pause ends would grow for days, up to a ban that nobody has earned.
@@ -65,8 +65,9 @@ pub(super) fn span_seconds(settings: &Settings) -> u32 {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use argosy_model::units::TimeSpan;
+
     use super::*;
-    use crate::units::TimeSpan;
 
     #[test]
     fn an_ipv6_address_counts_for_the_networks_around_it_and_an_ipv4_one_for_none() {

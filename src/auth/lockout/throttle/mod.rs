@@ -10,17 +10,17 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_model::catalog::{Settings, View, ViewSource};
+use argosy_model::clock::{Clock, UnixMillis};
+use argosy_session::slots::LeaderError;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::backoff::{Failures, Whose, bounded};
 use super::bans::{Bans, Kept, LatestBans};
-use crate::auth::bounded_map::Table;
-use crate::auth::limits::{KNOWN_MAX, KNOWN_SECONDS, TALLY_WAIT};
-use crate::catalog::{Settings, View, ViewSource};
-use crate::clock::{Clock, UnixMillis};
-use crate::session::slots::LeaderError;
+use crate::bounded_map::Table;
+use crate::limits::{KNOWN_MAX, KNOWN_SECONDS, TALLY_WAIT};
 
 pub use ipv6_prefix::Wider;
 pub use totals::{FailureReport, Ledger, Tallied, Totals};
@@ -72,7 +72,7 @@ impl Leader for Alone {
 
 /// What keeps a try out.
 #[derive(Debug, PartialEq, Eq)]
-pub(in crate::auth) enum Lockout {
+pub(crate) enum Lockout {
     /// Before anything is looked at; the address knows it by now.
     AtOnce(String),
     /// After the proof was looked at, as if it were wrong, so that nobody learns that the account exists.
@@ -81,7 +81,7 @@ pub(in crate::auth) enum Lockout {
 
 /// What a try is proved by.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::auth) enum Proof {
+pub(crate) enum Proof {
     Password,
     Key,
 }
@@ -95,7 +95,7 @@ struct Known {
 }
 
 /// Counts failed logins of this node.
-pub(in crate::auth) struct Throttle {
+pub(crate) struct Throttle {
     views: ViewSource,
     clock: Clock,
     /// When counting began.
@@ -108,7 +108,7 @@ pub(in crate::auth) struct Throttle {
 }
 
 impl Throttle {
-    pub(in crate::auth) fn new(views: ViewSource, clock: Clock, leader: Arc<dyn Leader>) -> Self {
+    pub(crate) fn new(views: ViewSource, clock: Clock, leader: Arc<dyn Leader>) -> Self {
         Self {
             views,
             life: clock.now(),
@@ -121,12 +121,12 @@ impl Throttle {
     }
 
     /// Who is kept out in `view`; made once per change of the bans.
-    pub(in crate::auth) fn bans(&self, view: &Arc<View>) -> Arc<Bans> {
+    pub(crate) fn bans(&self, view: &Arc<View>) -> Arc<Bans> {
         self.bans.of(view)
     }
 
     /// How long the next try has to wait.
-    pub(in crate::auth) fn delay(&self, claimed: &str, from: IpAddr) -> Duration {
+    pub(crate) fn delay(&self, claimed: &str, from: IpAddr) -> Duration {
         let view = (self.views)();
         let settings = view.settings();
         if is_allowed(&settings, from) {
@@ -141,7 +141,7 @@ impl Throttle {
     }
 
     /// What keeps a try out, if anything does.
-    pub(in crate::auth) fn keeps_out(&self, claimed: &str, from: IpAddr, proof: Proof) -> Option<Lockout> {
+    pub(crate) fn keeps_out(&self, claimed: &str, from: IpAddr, proof: Proof) -> Option<Lockout> {
         let view = (self.views)();
         let (index, now) = (self.bans.of(&view), self.clock.now());
         if let Some(kept) = index.address(from, now) {
@@ -207,7 +207,7 @@ impl Throttle {
 
     /// A try failed: counts it, and waits for the leader's count for a bounded time, so that the next try, through
     /// whatever node, meets what this one has earned.
-    pub(in crate::auth) async fn failed(&self, claimed: &str, from: IpAddr) {
+    pub(crate) async fn failed(&self, claimed: &str, from: IpAddr) {
         let view = (self.views)();
         let settings = view.settings();
         if is_allowed(&settings, from) {
@@ -297,7 +297,7 @@ impl Throttle {
     }
 
     /// A try held.
-    pub(in crate::auth) fn held(&self, claimed: &str, from: IpAddr) {
+    pub(crate) fn held(&self, claimed: &str, from: IpAddr) {
         let forgives = self.remember(claimed, from, Instant::now());
         let left = self.failures.forgive(claimed, from, forgives);
         let Some(failures) = left.filter(|_| self.leader.standing().is_led) else {

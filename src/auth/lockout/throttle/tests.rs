@@ -1,9 +1,9 @@
+use argosy_model::catalog::Account;
+use argosy_model::catalog::testing::object;
+use argosy_model::ids::Name;
 use futures_util::FutureExt;
 
 use super::*;
-use crate::catalog::Account;
-use crate::catalog::testing::object;
-use crate::ids::Name;
 
 const HERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 1));
 const THERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(198, 51, 100, 1));
@@ -327,8 +327,8 @@ async fn a_ban_of_an_account_for_guesses_does_not_shut_its_owner_out() {
     assert!(out(1, THERE, Proof::Password), "a node at which she did not");
     // An administrator's ban holds for all of it.
     let mut view = View::clone(&cluster.view.lock());
-    let ban = crate::catalog::Ban {
-        target: crate::catalog::BanTarget::Account(Name::parse("alice").unwrap()),
+    let ban = argosy_model::catalog::Ban {
+        target: argosy_model::catalog::BanTarget::Account(Name::parse("alice").unwrap()),
         reason: String::new(),
         until: None,
         automatic: false,

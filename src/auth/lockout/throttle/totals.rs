@@ -5,19 +5,19 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use argosy_model::catalog::{Ban, BanTarget, Settings, View};
+use argosy_model::clock::UnixMillis;
+use argosy_model::ids::Name;
 use ipnet::IpNet;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::ipv6_prefix::{Wider, span_seconds};
-use crate::auth::bounded_map::Table;
-use crate::auth::limits::FAILURES_MAX;
-use crate::auth::lockout::backoff::{Whose, is_translated};
-use crate::auth::lockout::bans::{LatestBans, is_wider};
-use crate::catalog::{Ban, BanTarget, Settings, View};
-use crate::clock::UnixMillis;
-use crate::ids::Name;
+use crate::bounded_map::Table;
+use crate::limits::FAILURES_MAX;
+use crate::lockout::backoff::{Whose, is_translated};
+use crate::lockout::bans::{LatestBans, is_wider};
 
 /// What one node has counted of somebody.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

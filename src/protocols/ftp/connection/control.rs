@@ -4,14 +4,14 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_net::{Stream, Unsecured, is_strangers_header};
 use rustix::io::Errno;
 use rustix::net::RecvFlags;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
-use crate::listener::{Stream, Unsecured, is_strangers_header};
-use crate::protocols::ftp::limits::{CONTROL_READ_BYTES, GOODBYE, REPLY_MAX, URGENT_READS_MAX};
-use crate::protocols::ftp::wire::{Framer, Reply};
+use crate::ftp::limits::{CONTROL_READ_BYTES, GOODBYE, REPLY_MAX, URGENT_READS_MAX};
+use crate::ftp::wire::{Framer, Reply};
 
 /// A failure to use or secure the control connection.
 #[derive(Debug, thiserror::Error)]
@@ -25,11 +25,11 @@ pub(super) enum ControlError {
     #[error("{0}")]
     Handshake(String),
     #[error(transparent)]
-    Config(#[from] crate::listener::tls::TlsConfigError),
+    Config(#[from] argosy_net::tls::TlsConfigError),
     #[error(transparent)]
     Resumption(#[from] rustls::Error),
     #[error(transparent)]
-    ClientCertificate(#[from] crate::auth::AuthError),
+    ClientCertificate(#[from] argosy_auth::AuthError),
 }
 
 /// A control connection's bytes.

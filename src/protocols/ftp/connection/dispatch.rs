@@ -5,22 +5,22 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 use std::sync::Arc;
 
+use argosy_model::catalog::PassiveAddress;
+use argosy_session::Credential;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
 use super::control::ControlError;
 use super::job::{Job, Kind, Outcome};
 use super::{Connection, ConnectionEndError};
-use crate::catalog::PassiveAddress;
-use crate::protocols::ftp::data::passive::Expected;
-use crate::protocols::ftp::data::tls_accept::Candidates;
-use crate::protocols::ftp::data::{Opening, Privacy};
-use crate::protocols::ftp::limits::{BAD_LINES_MAX, LAST_WORD_MAX, LOOKUP_MAX, QUEUE_MAX};
-use crate::protocols::ftp::state::{DataChannelMode, PassiveForm, Step, Task, Transfer};
-use crate::protocols::ftp::transfer::{self, Ended, Received, Work};
-use crate::protocols::ftp::verbs::{self, Context, Done};
-use crate::protocols::ftp::wire::{Command, Line, Reply, address, command};
-use crate::session::Credential;
+use crate::ftp::data::passive::Expected;
+use crate::ftp::data::tls_accept::Candidates;
+use crate::ftp::data::{Opening, Privacy};
+use crate::ftp::limits::{BAD_LINES_MAX, LAST_WORD_MAX, LOOKUP_MAX, QUEUE_MAX};
+use crate::ftp::state::{DataChannelMode, PassiveForm, Step, Task, Transfer};
+use crate::ftp::transfer::{self, Ended, Received, Work};
+use crate::ftp::verbs::{self, Context, Done};
+use crate::ftp::wire::{Command, Line, Reply, address, command};
 
 impl Connection {
     /// Answers what waits, until a job runs.

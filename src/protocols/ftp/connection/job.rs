@@ -5,18 +5,18 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_auth::AuthError;
+use argosy_model::catalog::FtpSettings;
+use argosy_session::Principal;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::Next;
-use crate::auth::AuthError;
-use crate::catalog::FtpSettings;
-use crate::protocols::ftp::data::stream::Gauge;
-use crate::protocols::ftp::limits::{RATE_SECONDS, WATCH_EVERY};
-use crate::protocols::ftp::transfer::Ended;
-use crate::protocols::ftp::verbs::Done;
-use crate::protocols::ftp::wire::Reply;
-use crate::session::Principal;
+use crate::ftp::data::stream::Gauge;
+use crate::ftp::limits::{RATE_SECONDS, WATCH_EVERY};
+use crate::ftp::transfer::Ended;
+use crate::ftp::verbs::Done;
+use crate::ftp::wire::Reply;
 
 /// What came of a job.
 pub(super) enum Outcome {
@@ -178,9 +178,9 @@ impl Job {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use argosy_model::units::{ByteSize, TimeSpan};
+
     use super::*;
-    use crate::units::ByteSize;
-    use crate::units::TimeSpan;
 
     /// A transfer in which in each second these bytes move, or (`None`) it is not the client's turn; the second in
     /// which it is ended.

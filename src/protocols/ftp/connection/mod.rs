@@ -13,6 +13,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_model::catalog::{Network, Object, Service, ServiceKind};
+use argosy_model::x509::ClientCertificate;
+use argosy_net::{Accepted, Drain, Permit, contains};
+use argosy_session::{CloseReason, Principal, Registered};
 use ipnet::IpNet;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until};
@@ -24,10 +28,6 @@ use super::limits::{LINGERING_MAX, QUEUE_MAX};
 use super::state::{Policy, State, Tls};
 use super::status::sentence;
 use super::wire::{Line, Reply};
-use crate::catalog::{Network, Object, Service, ServiceKind};
-use crate::listener::{Accepted, Drain, Permit, contains};
-use crate::session::{CloseReason, Principal, Registered};
-use crate::x509::ClientCertificate;
 use control::{Control, ControlError};
 use job::{Job, Outcome};
 

@@ -2,20 +2,20 @@
 //!
 //! Proofs are judged in `login`; how a session begins is left to `node`.
 
+use argosy_auth::{AuthError, Joined};
+use argosy_model::catalog::DataPeer;
+use argosy_net::tls::TlsConfigError;
+use argosy_service::context::{FailedLogin, LoginRequest, SessionStartError};
+use argosy_session::Principal;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
 use super::control::ControlError;
 use super::job::{Job, Kind, Outcome};
 use super::{Connection, ConnectionEndError};
-use crate::auth::{AuthError, Joined};
-use crate::catalog::DataPeer;
-use crate::listener::tls::TlsConfigError;
-use crate::protocols::context::{FailedLogin, LoginRequest, SessionStartError};
-use crate::protocols::ftp::limits::CONTROL_HANDSHAKE_MAX;
-use crate::protocols::ftp::login;
-use crate::protocols::ftp::wire::Reply;
-use crate::session::Principal;
+use crate::ftp::limits::CONTROL_HANDSHAKE_MAX;
+use crate::ftp::login;
+use crate::ftp::wire::Reply;
 
 impl Connection {
     /// TLS round the control connection.

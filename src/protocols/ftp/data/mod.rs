@@ -13,12 +13,12 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use argosy_model::catalog::DataPeer;
 use tokio::net::TcpSocket;
 use tokio::time::timeout;
 
 use super::limits::DATA_CONNECT_MAX;
 use super::wire::Reply;
-use crate::catalog::DataPeer;
 use passive::{Given, Lease};
 use stream::{DataStream, Gauge, Sending, Wire};
 use tls_accept::{Candidates, proven};

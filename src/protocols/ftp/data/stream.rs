@@ -9,7 +9,7 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-use crate::protocols::ftp::limits::{GATHERED_BYTES_MIN, TRANSFER_BYTES};
+use crate::ftp::limits::{GATHERED_BYTES_MIN, TRANSFER_BYTES};
 
 /// What a transfer has moved, and whether it waits for its peer.
 #[derive(Debug, Default)]
@@ -201,4 +201,4 @@ fn written(polled: &Poll<io::Result<usize>>) -> Option<usize> {
 }
 
 /// A data connection. Its end without close_notify, where TLS goes round it, is an error on reading.
-pub type DataStream = crate::listener::Stream<Wire>;
+pub type DataStream = argosy_net::Stream<Wire>;

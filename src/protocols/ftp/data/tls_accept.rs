@@ -8,6 +8,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_model::catalog::DataPeer;
+use argosy_model::x509::sha256;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use rustls::ProtocolVersion;
 use tokio::io::AsyncWriteExt;
@@ -20,12 +22,10 @@ use super::passive::{Given, Lease, same};
 use super::stream::{DataStream, Gauge, Sending, Wire};
 use super::tls_resumption::{self, Mark};
 use super::{Privacy, wire};
-use crate::catalog::DataPeer;
-use crate::protocols::ftp::limits::{
+use crate::ftp::limits::{
     DATA_CANDIDATE_WAIT, DATA_CANDIDATES_MAX, DATA_CONNECT_MAX, DATA_HANDSHAKE_MAX, TLS_UNSENT_BYTES_MAX,
 };
-use crate::protocols::ftp::wire::Reply;
-use crate::x509::sha256;
+use crate::ftp::wire::Reply;
 
 type Proving = Pin<Box<dyn Future<Output = Result<DataStream, Reply>> + Send>>;
 

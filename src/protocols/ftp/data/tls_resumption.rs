@@ -12,7 +12,7 @@ use rustls::ServerConfig;
 use rustls::crypto::aws_lc_rs::Ticketer;
 use rustls::server::{ProducesTickets, StoresServerSessions};
 
-use crate::protocols::ftp::limits::DATA_MARKS_MAX;
+use crate::ftp::limits::DATA_MARKS_MAX;
 
 const MARK_BYTES: usize = 16;
 

@@ -4,13 +4,14 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use argosy_model::clock::UnixMillis;
+use argosy_model::path::VirtualPath;
+use argosy_vfs::Hash;
 use zeroize::Zeroizing;
 
 use super::listing::{Facts, Form};
-use super::wire::{Command, Line, Reply, Unread, address::Family, command};
-use crate::clock::UnixMillis;
-use crate::path::VirtualPath;
-use crate::vfs::Hash;
+use super::wire::address::Family;
+use super::wire::{Command, Line, Reply, Unread, command};
 
 /// Whether and how a service has TLS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,17 +1,15 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use argosy_model::catalog::ServiceKind;
+use argosy_model::units::{ByteSize, TimeSpan};
+use argosy_session::CloseReason;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::{sleep, timeout};
 
 use super::fixture::{World, content};
-use crate::catalog::ServiceKind;
-use crate::protocols::ftp::limits::{
-    LINE_DISCARD_BYTES_MAX, PORT_IDLE, QUEUE_MAX, RATE_SECONDS, REPLY_MAX, STATUS_BYTES_MAX,
-};
-use crate::session::CloseReason;
-use crate::units::{ByteSize, TimeSpan};
+use crate::ftp::limits::{LINE_DISCARD_BYTES_MAX, PORT_IDLE, QUEUE_MAX, RATE_SECONDS, REPLY_MAX, STATUS_BYTES_MAX};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lines_that_are_no_commands_are_answered_and_the_session_goes_on() {

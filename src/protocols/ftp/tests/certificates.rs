@@ -2,6 +2,15 @@
 
 use std::time::{Duration, Instant};
 
+use argosy_model::catalog::{
+    Account, Authority, CertificateRule, ClientCertificates, DataPeer, RequiredAuth, ServiceKind, TlsVersion,
+};
+use argosy_model::clock::Clock;
+use argosy_model::ids::Name;
+use argosy_model::x509::RevocationList;
+use argosy_model::x509::testing::{self, Issuer, anchor, revoking};
+use argosy_net::limits::REFUSED_WAIT;
+use argosy_session::CloseReason;
 use rcgen::{SerialNumber, date_time_ymd};
 use rustls::AlertDescription;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -10,15 +19,6 @@ use tokio_rustls::TlsConnector;
 
 use super::client::{Bytes, Client};
 use super::fixture::World;
-use crate::catalog::{
-    Account, Authority, CertificateRule, ClientCertificates, DataPeer, RequiredAuth, ServiceKind, TlsVersion,
-};
-use crate::clock::Clock;
-use crate::ids::Name;
-use crate::listener::limits::REFUSED_WAIT;
-use crate::session::CloseReason;
-use crate::x509::RevocationList;
-use crate::x509::testing::{self, Issuer, anchor, revoking};
 
 fn issuer() -> Issuer {
     testing::issuer("Partners")
@@ -112,7 +112,7 @@ fn judged(world: &World) -> Vec<Result<(), CloseReason>> {
     let sessions = world.registry.list();
     sessions
         .iter()
-        .map(|session| crate::auth::revalidate_session(&view, session, "node-1", now))
+        .map(|session| argosy_auth::revalidate_session(&view, session, "node-1", now))
         .collect()
 }
 

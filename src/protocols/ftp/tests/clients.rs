@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::process::{Output, Stdio};
 
+use argosy_model::catalog::{DataPeer, ServiceKind};
 use tokio::process::Command;
 
 use super::fixture::{World, content};
-use crate::catalog::{DataPeer, ServiceKind};
 
 const KINDS: [ServiceKind; 2] = [ServiceKind::Ftps, ServiceKind::FtpsImplicit];
 
@@ -113,7 +113,7 @@ async fn ftplib_reuses_the_controls_session_also_where_it_must() {
     {
         let world = World::new(kind, |service| service.ftp.data_peer = peer);
         let address = world.address();
-        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients/ftp.py");
+        let script = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../..")).join("tests/clients/ftp.py");
         let word = if kind == ServiceKind::Ftps {
             "ftps"
         } else {

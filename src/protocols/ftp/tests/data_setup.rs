@@ -1,9 +1,9 @@
+use argosy_model::catalog::{PassiveAddress, PassiveNetwork, Service, ServiceKind, ServiceOverride};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::client::Client;
 use super::fixture::World;
-use crate::catalog::{PassiveAddress, PassiveNetwork, Service, ServiceKind, ServiceOverride};
 
 fn told(address: &str) -> PassiveAddress {
     PassiveAddress::Address(address.parse().unwrap())

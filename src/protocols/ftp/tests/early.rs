@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use argosy_model::catalog::{DataPeer, ServiceKind, TlsVersion};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 use super::client::{Bytes, Client};
 use super::fixture::World;
-use crate::catalog::{DataPeer, ServiceKind, TlsVersion};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 

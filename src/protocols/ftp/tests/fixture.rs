@@ -5,6 +5,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use argosy_auth::Authenticator;
+use argosy_events::Journal;
+use argosy_model::catalog::testing::object;
+use argosy_model::catalog::{Account, Authority, Durability, Mount, Service, ServiceKind, Storage, View, ViewSource};
+use argosy_model::clock::Clock;
+use argosy_model::ids::Name;
+use argosy_model::path::VirtualPath;
+use argosy_model::units::ByteSize;
+use argosy_net::tls::{Built, Identity, Ingredients};
+use argosy_net::{Listener, ListenerContext, TlsSource};
+use argosy_service::ServiceContext;
+use argosy_session::Registry;
+use argosy_vfs::Vfs;
 use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 use tempfile::TempDir;
@@ -12,20 +25,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use super::client::Client;
-use crate::auth::Authenticator;
-use crate::catalog::testing::object;
-use crate::catalog::{Account, Authority, Durability, Mount, Service, ServiceKind, Storage, View, ViewSource};
-use crate::clock::Clock;
-use crate::events::Journal;
-use crate::ids::Name;
-use crate::listener::tls::{Built, Identity, Ingredients};
-use crate::listener::{Listener, ListenerContext, TlsSource};
-use crate::path::VirtualPath;
-use crate::protocols::ServiceContext;
-use crate::protocols::ftp::{FtpService, Shared};
-use crate::session::Registry;
-use crate::units::ByteSize;
-use crate::vfs::Vfs;
+use crate::ftp::{FtpService, Shared};
 
 pub(super) struct World {
     pub(super) folder: TempDir,
@@ -50,7 +50,7 @@ fn name(text: &str) -> Name {
 fn alice() -> Account {
     Account {
         enabled: true,
-        password: Some(crate::auth::hash_password("secret").unwrap()),
+        password: Some(argosy_auth::hash_password("secret").unwrap()),
         home: Some(Mount {
             path: VirtualPath::root(),
             storage: name("disk").into(),
@@ -114,7 +114,7 @@ impl World {
                 }
             }
         };
-        let held = crate::protocols::locks::testing::InMemory::new(clock.clone());
+        let held = argosy_service::locks::testing::InMemory::new(clock.clone());
         let node = ServiceContext {
             name: "node-1".to_owned(),
             views: views.clone(),
@@ -126,7 +126,7 @@ impl World {
             secret: Arc::new(|_| Some(zeroize::Zeroizing::new([7; 32]))),
             locks: held.clone(),
             ended: held,
-            own_sessions: Arc::new(crate::protocols::account_sessions::testing::OfOneNode(registry.clone())),
+            own_sessions: Arc::new(argosy_service::account_sessions::testing::OfOneNode(registry.clone())),
         };
         let (certificate, identity, config) = certificate();
         let config = Arc::new(Mutex::new(config));
@@ -186,7 +186,7 @@ impl World {
                 authorities: authorities
                     .map(|name| &view.authorities.get(name.name()).unwrap().spec)
                     .collect(),
-                secret: Arc::new(|context| Some(zeroize::Zeroizing::new(crate::x509::sha256(context)))),
+                secret: Arc::new(|context| Some(zeroize::Zeroizing::new(argosy_model::x509::sha256(context)))),
                 clock: Clock::system(),
             },
             None,
@@ -335,7 +335,7 @@ impl World {
 fn certificate() -> (CertificateDer<'static>, Arc<Identity>, Arc<rustls::ServerConfig>) {
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     let der = made.cert.der().clone();
-    let chain = [crate::x509::Certificate::read(&der).unwrap()];
+    let chain = [argosy_model::x509::Certificate::read(&der).unwrap()];
     let identity = Identity::open(&chain, made.signing_key.serialize_pem().as_bytes()).unwrap();
     let key = rustls::pki_types::PrivateKeyDer::try_from(made.signing_key.serialize_der()).unwrap();
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());

@@ -1,14 +1,14 @@
 use std::time::{Duration, Instant};
 
+use argosy_model::catalog::{DataPeer, Service, ServiceKind, TlsVersion};
+use argosy_model::ids::Name;
+use argosy_model::units::TimeSpan;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 
 use super::client::{Bytes, Client};
 use super::fixture::{World, content};
-use crate::catalog::{DataPeer, Service, ServiceKind, TlsVersion};
-use crate::ids::Name;
-use crate::protocols::ftp::limits::{DATA_CLOSE_MAX, LINGERING_MAX};
-use crate::units::TimeSpan;
+use crate::ftp::limits::{DATA_CLOSE_MAX, LINGERING_MAX};
 
 fn explicit(change: impl FnOnce(&mut Service)) -> World {
     World::new(ServiceKind::Ftps, change)

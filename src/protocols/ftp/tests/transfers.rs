@@ -1,13 +1,13 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use argosy_model::catalog::ServiceKind;
+use argosy_model::units::TimeSpan;
+use argosy_session::CloseReason;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
 use super::fixture::{World, content};
-use crate::catalog::ServiceKind;
-use crate::session::CloseReason;
-use crate::units::TimeSpan;
 
 /// More than a few pieces, and not a whole number of them.
 const LONG: u32 = 3_000_003;

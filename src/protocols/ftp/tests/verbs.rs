@@ -1,7 +1,8 @@
+use argosy_model::catalog::fields::pattern::{Scope, Syntax};
+use argosy_model::catalog::{Grant, GrantScope, Operation, Operations, Pattern};
+use argosy_model::path::VirtualPath;
+
 use super::fixture::World;
-use crate::catalog::pattern::{Scope, Syntax};
-use crate::catalog::{Grant, GrantScope, Operation, Operations, Pattern};
-use crate::path::VirtualPath;
 
 fn text(bytes: Vec<u8>) -> String {
     String::from_utf8(bytes).unwrap()

@@ -2,16 +2,16 @@
 
 use std::net::SocketAddr;
 
-use crate::protocols::ftp::state::{DataChannelMode, PassiveForm, State, Step};
-use crate::protocols::ftp::wire::Reply;
-use crate::protocols::ftp::wire::address::Family;
-use crate::protocols::ftp::wire::command::Epsv;
+use crate::ftp::state::{DataChannelMode, PassiveForm, State, Step};
+use crate::ftp::wire::Reply;
+use crate::ftp::wire::address::Family;
+use crate::ftp::wire::command::Epsv;
 
 /// The lowest port that PORT may name: below lie the services of others.
 const PORT_MIN: u16 = 1024;
 
 impl State {
-    pub(in crate::protocols::ftp) fn pasv(&mut self) -> Step {
+    pub(in crate::ftp) fn pasv(&mut self) -> Step {
         if Family::of(self.policy.peer) == Family::V6 {
             return Step::Reply(Reply::new(425, "PASV has no room for an IPv6 address; use EPSV."));
         }
@@ -19,7 +19,7 @@ impl State {
         Step::OpenPassive(PassiveForm::Plain)
     }
 
-    pub(in crate::protocols::ftp) fn epsv(&mut self, wanted: Epsv) -> Step {
+    pub(in crate::ftp) fn epsv(&mut self, wanted: Epsv) -> Step {
         let own = Family::of(self.policy.peer);
         match wanted {
             Epsv::All => {
@@ -36,7 +36,7 @@ impl State {
     }
 
     /// Only the client's own address, and no port of the system's: the server connects nowhere else (RFC 2577).
-    pub(in crate::protocols::ftp) fn port(&mut self, address: SocketAddr) -> Reply {
+    pub(in crate::ftp) fn port(&mut self, address: SocketAddr) -> Reply {
         if !self.policy.active {
             return Reply::new(502, "Active mode is off here; use PASV or EPSV.");
         }

@@ -1,13 +1,14 @@
 //! HELP, FEAT, SYST, NOOP, OPTS, CLNT, LANG, SITE HELP: what is asked about the server.
 
-use crate::protocols::ftp::listing::Facts;
-use crate::protocols::ftp::state::{State, Tls};
-use crate::protocols::ftp::wire::command::{self, HASHES};
-use crate::protocols::ftp::wire::{Command, Reply, Unread};
-use crate::vfs::Hash;
+use argosy_vfs::Hash;
+
+use crate::ftp::listing::Facts;
+use crate::ftp::state::{State, Tls};
+use crate::ftp::wire::command::{self, HASHES};
+use crate::ftp::wire::{Command, Reply, Unread};
 
 /// What may be asked before the sign-in.
-pub(in crate::protocols::ftp) fn before_login(command: &Command) -> bool {
+pub(in crate::ftp) fn before_login(command: &Command) -> bool {
     matches!(
         command,
         Command::User(_)
@@ -43,7 +44,7 @@ const VERBS: [&str; 7] = [
 ];
 
 /// The answer to what only asks about the server.
-pub(in crate::protocols::ftp) fn about(command: &Command) -> Option<Reply> {
+pub(in crate::ftp) fn about(command: &Command) -> Option<Reply> {
     Some(match command {
         Command::Noop => Reply::new(200, "Here."),
         Command::Help(None) => {
@@ -81,13 +82,13 @@ fn help(asked: &str) -> Reply {
 }
 
 /// The name of a hash function in the HASH draft.
-pub(in crate::protocols::ftp) fn hash_name(hash: Hash) -> &'static str {
+pub(in crate::ftp) fn hash_name(hash: Hash) -> &'static str {
     let known = HASHES.iter().find(|(_, known)| *known == hash);
     known.map_or("SHA-256", |(name, _)| name)
 }
 
 impl State {
-    pub(in crate::protocols::ftp) fn feat(&self) -> Reply {
+    pub(in crate::ftp) fn feat(&self) -> Reply {
         let mut features = Vec::new();
         if self.policy.tls != Tls::Absent {
             features.extend(["AUTH TLS", "PBSZ", "PROT"].map(str::to_owned));
@@ -108,12 +109,12 @@ impl State {
         Reply::many(211, "Features:", features.into_iter().map(String::into_bytes), "End")
     }
 
-    pub(in crate::protocols::ftp) fn opts_mlst(&mut self, facts: &[String]) -> Reply {
+    pub(in crate::ftp) fn opts_mlst(&mut self, facts: &[String]) -> Reply {
         self.facts = Facts::of(facts);
         Reply::new(200, format!("MLST OPTS {}", self.facts.shown()))
     }
 
-    pub(in crate::protocols::ftp) fn opts_hash(&mut self, hash: Option<Hash>) -> Reply {
+    pub(in crate::ftp) fn opts_hash(&mut self, hash: Option<Hash>) -> Reply {
         if let Some(hash) = hash {
             self.hash = hash;
         }

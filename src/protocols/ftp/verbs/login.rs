@@ -2,12 +2,12 @@
 
 use zeroize::Zeroizing;
 
-use crate::protocols::ftp::state::{Login, State, Step};
-use crate::protocols::ftp::wire::Reply;
+use crate::ftp::state::{Login, State, Step};
+use crate::ftp::wire::Reply;
 
 impl State {
     /// Another name than before forgets everything; who is signed in stays who it is (RFC 959 lets a server decide).
-    pub(in crate::protocols::ftp) fn user(&mut self, name: String) -> Step {
+    pub(in crate::ftp) fn user(&mut self, name: String) -> Step {
         if self.login == Login::SignedIn {
             return Step::Reply(Reply::new(503, "A session runs already; end it by REIN or QUIT."));
         }
@@ -21,7 +21,7 @@ impl State {
         Step::Reply(Reply::new(331, "The password, please."))
     }
 
-    pub(in crate::protocols::ftp) fn pass(&mut self, password: Zeroizing<String>) -> Step {
+    pub(in crate::ftp) fn pass(&mut self, password: Zeroizing<String>) -> Step {
         match std::mem::replace(&mut self.login, Login::Nobody) {
             Login::Named(name) => Step::Prove(name, password),
             Login::SignedIn => {
@@ -33,7 +33,7 @@ impl State {
     }
 
     /// TLS stays, against RFC 4217, 13: the manual says why. Everything else is as after the greeting.
-    pub(in crate::protocols::ftp) fn rein(&mut self) -> Step {
+    pub(in crate::ftp) fn rein(&mut self) -> Step {
         let was = Self::new(self.policy.clone());
         let before = std::mem::replace(self, was);
         self.secure = before.secure;

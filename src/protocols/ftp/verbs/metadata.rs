@@ -1,13 +1,14 @@
 //! SIZE, MDTM, MLST, HASH, XSHA256 and the like, STAT with a path: what is asked about files.
 
+use argosy_model::path::VirtualPath;
+use argosy_vfs::{FileType, Hash, Hashing, VfsError};
+
 use super::features::hash_name;
 use super::{Answer, Context, paths};
-use crate::path::VirtualPath;
-use crate::protocols::ftp::limits::STATUS_BYTES_MAX;
-use crate::protocols::ftp::listing::{self, Form, Lines};
-use crate::protocols::ftp::state::Task;
-use crate::protocols::ftp::wire::{Reply, time};
-use crate::vfs::{FileType, Hash, Hashing, VfsError};
+use crate::ftp::limits::STATUS_BYTES_MAX;
+use crate::ftp::listing::{self, Form, Lines};
+use crate::ftp::state::Task;
+use crate::ftp::wire::{Reply, time};
 
 /// Answers one of these verbs.
 pub(super) async fn perform(context: &Context, task: Task) -> Answer {

@@ -11,11 +11,12 @@ mod transfers;
 
 use std::sync::Arc;
 
+use argosy_model::clock::Clock;
+use argosy_session::Session;
+use argosy_vfs::{Vfs, VfsError};
+
 use super::state::{Change, Task};
 use super::wire::Reply;
-use crate::clock::Clock;
-use crate::session::Session;
-use crate::vfs::{Vfs, VfsError};
 
 pub(super) use features::{about, before_login};
 pub(super) use parameters::{mode, structure};

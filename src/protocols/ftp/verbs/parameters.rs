@@ -1,11 +1,11 @@
 //! TYPE, STRU, MODE, REST, ALLO, ABOR: the parameters of the next transfer.
 
-use crate::protocols::ftp::state::{DataChannelMode, State};
-use crate::protocols::ftp::wire::Reply;
-use crate::protocols::ftp::wire::command::Representation;
+use crate::ftp::state::{DataChannelMode, State};
+use crate::ftp::wire::Reply;
+use crate::ftp::wire::command::Representation;
 
 /// STRU: files only.
-pub(in crate::protocols::ftp) fn structure(known: bool) -> Reply {
+pub(in crate::ftp) fn structure(known: bool) -> Reply {
     match known {
         true => Reply::new(200, "Files have no structure."),
         false => Reply::new(504, "Only STRU F is known."),
@@ -13,7 +13,7 @@ pub(in crate::protocols::ftp) fn structure(known: bool) -> Reply {
 }
 
 /// MODE: a stream only.
-pub(in crate::protocols::ftp) fn mode(known: bool) -> Reply {
+pub(in crate::ftp) fn mode(known: bool) -> Reply {
     match known {
         true => Reply::new(200, "Transfers are a stream."),
         false => Reply::new(504, "Only MODE S is known."),
@@ -21,7 +21,7 @@ pub(in crate::protocols::ftp) fn mode(known: bool) -> Reply {
 }
 
 impl State {
-    pub(in crate::protocols::ftp) fn representation(&mut self, wanted: Representation) -> Reply {
+    pub(in crate::ftp) fn representation(&mut self, wanted: Representation) -> Reply {
         match wanted {
             Representation::Ascii => {
                 self.ascii = true;
@@ -35,7 +35,7 @@ impl State {
         }
     }
 
-    pub(in crate::protocols::ftp) fn rest(&mut self, offset: u64) -> Reply {
+    pub(in crate::ftp) fn rest(&mut self, offset: u64) -> Reply {
         if offset > i64::MAX as u64 {
             return Reply::new(501, "No file is that long.");
         }
@@ -43,7 +43,7 @@ impl State {
         Reply::new(350, format!("The next transfer begins at byte {offset}."))
     }
 
-    pub(in crate::protocols::ftp) fn allo(&mut self, size: u64) -> Reply {
+    pub(in crate::ftp) fn allo(&mut self, size: u64) -> Reply {
         // Who only tells the size of records puts a dummy first (RFC 959, 4.1.3): it says nothing of the file.
         self.announced = Some(size).filter(|size| *size > 0);
         match self.announced {
@@ -53,7 +53,7 @@ impl State {
     }
 
     /// Without a transfer that runs.
-    pub(in crate::protocols::ftp) fn abor(&mut self) -> Reply {
+    pub(in crate::ftp) fn abor(&mut self) -> Reply {
         self.offset = 0;
         self.announced = None;
         // TLS may have begun on a data connection already: that is for nothing that still comes.

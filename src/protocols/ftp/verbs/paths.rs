@@ -1,20 +1,21 @@
 //! CWD, CDUP, PWD, MKD, RMD, DELE, RNFR, RNTO, MFMT, SITE CHMOD, SITE UTIME: what is done to names.
 
+use argosy_model::clock::UnixMillis;
+use argosy_model::path::VirtualPath;
+use argosy_vfs::{AttributeChange, FileType, VfsError};
+
 use super::{Answer, Context, Done};
-use crate::clock::UnixMillis;
-use crate::path::VirtualPath;
-use crate::protocols::ftp::state::{Change, State, Step, Task};
-use crate::protocols::ftp::wire::command::dated;
-use crate::protocols::ftp::wire::reply::quoted;
-use crate::protocols::ftp::wire::{Command, Reply, time};
-use crate::vfs::{AttributeChange, FileType, VfsError};
+use crate::ftp::state::{Change, State, Step, Task};
+use crate::ftp::wire::command::dated;
+use crate::ftp::wire::reply::quoted;
+use crate::ftp::wire::{Command, Reply, time};
 
 impl State {
-    pub(in crate::protocols::ftp) fn pwd(&self) -> Reply {
+    pub(in crate::ftp) fn pwd(&self) -> Reply {
         Reply::new(257, [&quoted(self.folder.as_bytes())[..], b" is the folder."].concat())
     }
 
-    pub(in crate::protocols::ftp) fn rnto(&mut self, path: &[u8]) -> Step {
+    pub(in crate::ftp) fn rnto(&mut self, path: &[u8]) -> Step {
         let Some(from) = self.rename_from.take() else {
             return Step::Reply(Reply::new(503, "RNFR comes first."));
         };
@@ -25,7 +26,7 @@ impl State {
     }
 
     /// A command that asks the Vfs one thing.
-    pub(in crate::protocols::ftp) fn task(&mut self, command: Command) -> Step {
+    pub(in crate::ftp) fn task(&mut self, command: Command) -> Step {
         let facts = self.facts;
         let hash = self.hash;
         let (sent, make): (Vec<u8>, Box<dyn FnOnce(VirtualPath) -> Task>) = match command {

@@ -1,11 +1,11 @@
 //! AUTH, PBSZ, PROT, CCC (RFC 2228, RFC 4217).
 
-use crate::protocols::ftp::state::{DataChannelMode, Login, State, Step, Tls};
-use crate::protocols::ftp::wire::Reply;
-use crate::protocols::ftp::wire::command::{Level, Mechanism};
+use crate::ftp::state::{DataChannelMode, Login, State, Step, Tls};
+use crate::ftp::wire::Reply;
+use crate::ftp::wire::command::{Level, Mechanism};
 
 impl State {
-    pub(in crate::protocols::ftp) fn auth(&mut self, mechanism: Mechanism) -> Step {
+    pub(in crate::ftp) fn auth(&mut self, mechanism: Mechanism) -> Step {
         let refused = |code, text| Step::Reply(Reply::new(code, text));
         if mechanism == Mechanism::Other {
             return refused(504, "Only AUTH TLS is known.");
@@ -22,7 +22,7 @@ impl State {
         Step::Secure(mechanism == Mechanism::TlsP)
     }
 
-    pub(in crate::protocols::ftp) fn pbsz(&mut self, size: u32) -> Reply {
+    pub(in crate::ftp) fn pbsz(&mut self, size: u32) -> Reply {
         if !self.secure {
             return Reply::new(503, "AUTH TLS comes first.");
         }
@@ -33,7 +33,7 @@ impl State {
         }
     }
 
-    pub(in crate::protocols::ftp) fn prot(&mut self, level: Level) -> Reply {
+    pub(in crate::ftp) fn prot(&mut self, level: Level) -> Reply {
         if !self.secure {
             return Reply::new(503, "AUTH TLS comes first.");
         }
@@ -63,7 +63,7 @@ impl State {
     }
 
     /// Never taken: what follows would be for everybody to read and to change.
-    pub(in crate::protocols::ftp) fn ccc(&self) -> Reply {
+    pub(in crate::ftp) fn ccc(&self) -> Reply {
         if self.secure {
             Reply::new(534, "The control connection stays private.")
         } else {

@@ -1,12 +1,12 @@
 //! RETR, STOR, APPE, STOU, LIST, NLST, MLSD: what is to be transferred, and whether it may be now.
 
-use crate::protocols::ftp::listing::Form;
-use crate::protocols::ftp::state::{DataChannelMode, State, Step, Transfer, TransferKind};
-use crate::protocols::ftp::wire::{Command, Reply};
+use crate::ftp::listing::Form;
+use crate::ftp::state::{DataChannelMode, State, Step, Transfer, TransferKind};
+use crate::ftp::wire::{Command, Reply};
 
 impl State {
     /// REST, ALLO and the data connection count for one transfer, whatever comes of it.
-    pub(in crate::protocols::ftp) fn transfer(&mut self, command: Command) -> Step {
+    pub(in crate::ftp) fn transfer(&mut self, command: Command) -> Step {
         let offset = std::mem::take(&mut self.offset);
         let announced = self.announced.take();
         if self.policy.require_tls_data && !self.private {

@@ -2,12 +2,12 @@
 
 use std::net::{SocketAddr, SocketAddrV4};
 
+use argosy_model::clock::UnixMillis;
+use argosy_vfs::Hash;
 use zeroize::Zeroizing;
 
 use super::address::{self, Extended, Family};
 use super::time;
-use crate::clock::UnixMillis;
-use crate::vfs::Hash;
 
 /// What a client asks for. Paths are as sent: bytes, perhaps relative.
 #[derive(Debug, Clone, PartialEq, Eq)]

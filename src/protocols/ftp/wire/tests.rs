@@ -1,8 +1,8 @@
+use argosy_vfs::Hash;
 use proptest::prelude::*;
 
 use super::command::{Epsv, Level, Mechanism, Representation, parse};
 use super::*;
-use crate::vfs::Hash;
 
 fn lines(pieces: &[&[u8]]) -> Vec<Line> {
     let mut framer = Framer::default();

@@ -1,9 +1,8 @@
 //! Times as MDTM, MFMT, MLSD and SITE UTIME write them: `YYYYMMDDHHMMSS`, in UTC (RFC 3659, 2.3).
 
+use argosy_model::clock::UnixMillis;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
-
-use crate::clock::UnixMillis;
 
 /// The beginning of the year 0.
 const YEAR_0: UnixMillis = UnixMillis(-62_167_219_200_000);

@@ -1,14 +1,15 @@
 //! Changes of files that WinSCP asks for by commands, with what those commands mean elsewhere.
 
+use argosy_model::catalog::Operation;
+use argosy_model::path::VirtualPath;
+use argosy_service::tree::{Failure, Walker};
+use argosy_vfs::{AttributeChange, FileType, VfsError};
+
 use super::line::Change;
 use super::mode::ModeChange;
 use super::{Failed, Here, about};
-use crate::catalog::Operation;
-use crate::path::VirtualPath;
-use crate::protocols::scp::Context;
-use crate::protocols::scp::shell_words::Word;
-use crate::protocols::tree::{Failure, Walker};
-use crate::vfs::{AttributeChange, FileType, VfsError};
+use crate::scp::Context;
+use crate::scp::shell_words::Word;
 
 impl Here<'_> {
     /// Makes a change; the command's name, for complaints, and what came of it.

@@ -5,8 +5,8 @@
 use std::str;
 
 use super::mode::ModeChange;
-use crate::protocols::scp::command::{self, OFFERED, Program, Refused};
-use crate::protocols::scp::shell_words::{self, Word};
+use crate::scp::command::{self, OFFERED, Program, Refused};
+use crate::scp::shell_words::{self, Word};
 
 /// Stands alone on a line before what a copy says.
 pub const BEGIN: &[u8] = b"WinSCP: this is begin-of-file";

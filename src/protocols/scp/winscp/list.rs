@@ -1,13 +1,13 @@
 //! `ls -la`: what is in a folder, or one thing alone, a line each, with whole dates whether they are asked for or not.
 
+use argosy_model::path::VirtualPath;
+use argosy_vfs::{Attributes, Entry, FileType, Listing, VfsError, dated_line};
 use bytes::Bytes;
 
 use super::{Failed, Here, about};
-use crate::path::VirtualPath;
-use crate::protocols::scp::Context;
-use crate::protocols::scp::limits::ENTRIES_PER_BATCH;
-use crate::protocols::scp::shell_words::Word;
-use crate::vfs::{Attributes, Entry, FileType, Listing, VfsError, dated_line};
+use crate::scp::Context;
+use crate::scp::limits::ENTRIES_PER_BATCH;
+use crate::scp::shell_words::Word;
 
 /// What is still to be shown.
 pub(super) struct Lines<'a> {

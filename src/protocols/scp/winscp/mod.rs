@@ -8,6 +8,8 @@ mod line;
 mod list;
 mod mode;
 
+use argosy_model::path::VirtualPath;
+use argosy_vfs::{FileType, VfsError, put_name};
 use bytes::Bytes;
 
 use self::line::{Ask, BEGIN, END, Line, MARK};
@@ -16,8 +18,6 @@ use super::input::Input;
 use super::limits::MARKED_BYTES_MAX;
 use super::shell_words::{Unreadable, Word};
 use super::{Channel, Context, FAILED, Stop, glob, run_one, status, wire};
-use crate::path::VirtualPath;
-use crate::vfs::{FileType, VfsError, put_name};
 
 /// Whether an SSH client is WinSCP, by what it calls itself.
 pub fn is_winscp(version: &[u8]) -> bool {

@@ -5,10 +5,10 @@
 
 use std::sync::Arc;
 
+use argosy_vfs::{Buffers, Chunk};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::limits::{EXTENDED_ATTRIBUTES_MAX, IDS_MAX, LONG_PACKET_BYTES, PACKET_BYTES_MAX};
-use crate::vfs::{Buffers, Chunk};
 
 /// Cuts a byte stream into packets. What a packet needs is set aside only once its length was found acceptable.
 #[derive(Debug, Default)]

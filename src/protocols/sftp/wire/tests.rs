@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::*;
 use super::{put_attributes, put_string};
-use crate::protocols::sftp::limits::IDS_MAX;
+use crate::sftp::limits::IDS_MAX;
 
 /// A packet as a client sends it, without its length field.
 fn packet(kind: u8, id: u32, fields: impl FnOnce(&mut BytesMut)) -> Bytes {

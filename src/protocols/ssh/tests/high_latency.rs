@@ -4,14 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use argosy_model::units::{ByteSize, TimeSpan};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
 use super::{World, connected, name, object, run};
-use crate::units::ByteSize;
-use crate::units::TimeSpan;
 
 const LATE: Duration = Duration::from_millis(100);
 /// Bytes that it sends: several times what can be under way.

@@ -9,6 +9,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use argosy_auth::{Authenticator, HostIdentity};
+use argosy_events::Journal;
+use argosy_model::catalog::testing::object;
+use argosy_model::catalog::{Account, AuthorizedKey, Durability, Mount, Storage, View, ViewSource};
+use argosy_model::clock::{Clock, UnixMillis};
+use argosy_model::path::VirtualPath;
+use argosy_model::units::{ByteSize, TimeSpan};
+use argosy_net::{Listener, ListenerContext};
+use argosy_session::{CloseReason, Registry};
+use argosy_vfs::Vfs;
 use parking_lot::Mutex;
 use russh::keys::key::safe_rng;
 use russh::keys::ssh_key::certificate::Builder;
@@ -19,16 +29,6 @@ use tokio::net::TcpStream;
 use tokio::process::Command;
 
 use super::*;
-use crate::auth::{Authenticator, HostIdentity};
-use crate::catalog::testing::object;
-use crate::catalog::{Account, AuthorizedKey, Durability, Mount, Storage, View, ViewSource};
-use crate::clock::{Clock, UnixMillis};
-use crate::events::Journal;
-use crate::listener::{Listener, ListenerContext};
-use crate::path::VirtualPath;
-use crate::session::{CloseReason, Registry};
-use crate::units::{ByteSize, TimeSpan};
-use crate::vfs::Vfs;
 
 struct World {
     folder: TempDir,
@@ -77,7 +77,7 @@ impl World {
     /// The same with something else about the service.
     fn with(change: impl FnOnce(&mut SshService)) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let (public, private) = crate::auth::generate_host_key("ssh-ed25519").unwrap();
+        let (public, private) = argosy_auth::generate_host_key("ssh-ed25519").unwrap();
         let key = folder.path().join("key");
         std::fs::write(&key, private.as_bytes()).unwrap();
         std::fs::set_permissions(&key, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
@@ -104,10 +104,10 @@ impl World {
             let full = full.clone();
             move || full.load(Ordering::SeqCst)
         };
-        let (_, host_key) = crate::auth::generate_host_key("ssh-ed25519").unwrap();
+        let (_, host_key) = argosy_auth::generate_host_key("ssh-ed25519").unwrap();
         let host_keys = Arc::new(vec![Arc::new(HostIdentity::parse(&host_key, None).unwrap())]);
         let (registry, journal, clock) = (Arc::new(Registry::default()), Journal::default(), Clock::system());
-        let held = crate::protocols::locks::testing::InMemory::new(clock.clone());
+        let held = argosy_service::locks::testing::InMemory::new(clock.clone());
         let node = ServiceContext {
             name: "node-1".to_owned(),
             views: views.clone(),
@@ -119,7 +119,7 @@ impl World {
             secret: Arc::new(|_| Some(zeroize::Zeroizing::new([7; 32]))),
             locks: held.clone(),
             ended: held,
-            own_sessions: Arc::new(crate::protocols::account_sessions::testing::OfOneNode(registry.clone())),
+            own_sessions: Arc::new(argosy_service::account_sessions::testing::OfOneNode(registry.clone())),
         };
         let mut service = SshService::new(name("sftp"), node, Arc::default(), Arc::new(move || host_keys.clone()));
         change(Arc::get_mut(&mut service).unwrap());
@@ -221,7 +221,7 @@ async fn a_file_comes_back_as_it_went_and_its_folder_shows_it() {
 async fn an_unknown_user_and_a_foreign_key_are_refused_alike() {
     let world = World::new();
     let unknown = text(&world.batch("bob", "ls\n").await);
-    let (_, foreign) = crate::auth::generate_host_key("ssh-ed25519").unwrap();
+    let (_, foreign) = argosy_auth::generate_host_key("ssh-ed25519").unwrap();
     std::fs::write(world.path().join("key"), foreign.as_bytes()).unwrap();
     let foreign = text(&world.batch("alice", "ls\n").await);
     assert!(unknown.contains("Permission denied"), "{unknown}");

@@ -3,12 +3,12 @@
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::PathBuf;
 
+use argosy_model::units::ByteSize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::Child;
 use tokio::time::timeout;
 
 use super::*;
-use crate::units::ByteSize;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -262,7 +262,7 @@ async fn an_account_that_is_disabled_in_a_copy_ends_it_at_once_and_nothing_is_pu
     });
     // As the reconciler does it.
     let session = world.registry.list().remove(0);
-    let judged = crate::auth::revalidate_session(&world.view.lock().clone(), &session, "node-1", UnixMillis(0));
+    let judged = argosy_auth::revalidate_session(&world.view.lock().clone(), &session, "node-1", UnixMillis(0));
     session.close(judged.unwrap_err());
     let status = timeout(PATIENCE, child.wait()).await.unwrap().unwrap();
     assert!(!status.success());

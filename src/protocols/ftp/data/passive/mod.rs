@@ -8,18 +8,16 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use argosy_model::catalog::DataPeer;
+use argosy_net::limits::HEADER_DEADLINE;
+use argosy_net::{LogLimiter, contains, read_proxy_header};
 use ipnet::IpNet;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, timeout};
 
-use crate::catalog::DataPeer;
-use crate::listener::limits::HEADER_DEADLINE;
-use crate::listener::{LogLimiter, contains, read_proxy_header};
-use crate::protocols::ftp::limits::{
-    DATA_BACKLOG, DATA_CANDIDATES_MAX, HEADERS_MAX, NETWORK_BITS_V4, NETWORK_BITS_V6, PORT_IDLE,
-};
+use crate::ftp::limits::{DATA_BACKLOG, DATA_CANDIDATES_MAX, HEADERS_MAX, NETWORK_BITS_V4, NETWORK_BITS_V6, PORT_IDLE};
 
 /// Whose connection a session waits for.
 #[derive(Debug, Clone)]
@@ -282,7 +280,7 @@ async fn accept(home: Arc<Passive>, listener: TcpListener, address: SocketAddr) 
             Ok(Ok((socket, from))) => home.arrived(address, socket, from.ip().to_canonical()),
             Ok(Err(error)) => {
                 tracing::warn!(%address, %error, "a data connection could not be accepted");
-                tokio::time::sleep(crate::listener::limits::ACCEPT_RETRY).await;
+                tokio::time::sleep(argosy_net::limits::ACCEPT_RETRY).await;
             }
             Err(_) => {
                 let mut ports = home.lock();

@@ -1,0 +1,537 @@
+use argosy_cluster::{ApplyContext, StateMachine};
+
+use super::*;
+use crate::catalog::fields::pattern::{Scope, Syntax};
+use crate::catalog::*;
+use crate::clock::UnixMillis;
+use crate::path::VirtualPath;
+use crate::units::{ByteSize, TimeSpan};
+use crate::x509;
+
+/// One object of each kind, every field set.
+pub fn one_of_each() -> Vec<Object<Spec>> {
+    let name = |text: &str| Name::parse(text).unwrap();
+    let path = |text: &str| VirtualPath::parse(text.as_bytes()).unwrap();
+    let account = Account {
+        enabled: true,
+        expires_at: Some(UnixMillis(1_900_000_000_000)),
+        password: Some(PasswordHash("$argon2id$v=19$m=19456,t=2,p=1$c2FsdA$aGFzaA".to_owned())),
+        keys: vec![AuthorizedKey {
+            key: "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIA".to_owned(),
+            comment: "alice@laptop".to_owned(),
+            expires_at: Some(UnixMillis(-5)),
+        }],
+        certificates: vec![
+            CertificateRule::Subject("CN=alice".to_owned()),
+            CertificateRule::AlternativeName("email:alice@example.org".to_owned()),
+            CertificateRule::Fingerprint([9; 32]),
+        ],
+        home: Some(Mount {
+            path: VirtualPath::root(),
+            storage: name("files").into(),
+            folder: path("/alice"),
+            grants: None,
+        }),
+        mounts: vec![Mount {
+            path: path("/shared"),
+            storage: name("files").into(),
+            folder: path("/shared"),
+            grants: Some(vec![Grant {
+                reach: GrantScope::Below(path("/shared/in")),
+                allow: Operations::ALL,
+                deny: Operations::NONE.with(Operation::Delete),
+            }]),
+        }],
+        allowed_networks: vec!["10.0.0.0/8".parse().unwrap(), "2001:db8::/32".parse().unwrap()],
+        max_sessions: Some(7),
+        required_auth: RequiredAuth::PasswordAndKey,
+        password_state: PasswordState {
+            must_change: true,
+            changed_at: Some(UnixMillis(9)),
+            former: vec![PasswordHash("$argon2id$former".to_owned())],
+        },
+        principals: vec!["alice@example.org".to_owned()],
+        groups: vec![name("partners").into()],
+        roles: vec![name("reader").into()],
+        grants: vec![Grant {
+            reach: GrantScope::Matching(Pattern::parse(Syntax::Regex, Scope::Path, "/in/[0-9]+").unwrap()),
+            allow: Operations::NONE.with(Operation::Write),
+            deny: Operations::NONE,
+        }],
+        restrictions: restrictions().into(),
+        tokens: vec![AccountToken {
+            name: name("laptop"),
+            secret_hash: [8; 32],
+            scope: TokenScope {
+                rights: TokenRights::Upload,
+                folder: path("/in"),
+            },
+            created_at: UnixMillis(2),
+            expires_at: Some(UnixMillis(3)),
+        }],
+        locked_credentials: vec![OwnCredential::Password, OwnCredential::Tokens],
+    };
+    let mut service = Service::sftp(2022, vec![name("main")]);
+    service.banner = "Welcome".to_owned();
+    service.allowed_networks = vec!["10.0.0.0/8".parse().unwrap()];
+    service.proxy_networks = vec!["10.9.0.0/16".parse().unwrap()];
+    service.accounts = vec![name("alice")];
+    service.groups = vec![name("partners").into()];
+    service.restrictions = restrictions();
+    service.user_authorities = vec![name("ca").into()];
+    service.ssh = SshSettings {
+        policy: SshPolicy::FipsNames,
+        key_exchanges: vec!["ecdh-sha2-nistp256".to_owned()],
+        legacy_dsa: true,
+        ..SshSettings::default()
+    };
+    service.ftp = FtpSettings {
+        passive_ports: (40_000, 40_009),
+        passive_address: PassiveAddress::Address("192.0.2.1".parse().unwrap()),
+        passive_networks: vec![PassiveNetwork {
+            clients: "10.0.0.0/8".parse().unwrap(),
+            address: PassiveAddress::Connection,
+        }],
+        active: false,
+        data_peer: DataPeer::Resumed,
+        minimum_rate: ByteSize(1_000),
+        ..FtpSettings::default()
+    };
+    service.http = HttpSettings {
+        webdav: false,
+        redirect_port: Some(443),
+        max_body_size: ByteSize(1 << 40),
+        ..HttpSettings::default()
+    };
+    service.tls = TlsSettings {
+        certificates: vec![name("web").into()],
+        min_version: TlsVersion::V13,
+        cipher_suites: vec!["TLS_AES_256_GCM_SHA384".to_owned()],
+        groups: vec!["X25519MLKEM768".to_owned()],
+        client_certificates: ClientCertificates::Required,
+        authorities: vec![name("clients").into()],
+        ..TlsSettings::default()
+    };
+    service.nodes.insert(
+        "node-2".to_owned(),
+        ServiceOverride {
+            address: Some("127.0.0.2".parse().unwrap()),
+            port: Some(22),
+            enabled: Some(false),
+            proxy_networks: Some(vec!["10.1.0.0/16".parse().unwrap()]),
+            passive_address: Some(PassiveAddress::Name("ftp.example.org".to_owned())),
+        },
+    );
+    let specs = vec![
+        ("alice", Spec::Account(account)),
+        (
+            "root",
+            Spec::Administrator(Administrator {
+                enabled: true,
+                role: AdminRole::Owner,
+                password: None,
+            }),
+        ),
+        (
+            "first",
+            Spec::ApiToken(ApiToken {
+                administrator: name("root").into(),
+                secret_hash: [7; 32],
+                expires_at: None,
+            }),
+        ),
+        ("sftp", Spec::Service(service)),
+        (
+            "main",
+            Spec::HostKey(HostKey {
+                algorithm: "ssh-ed25519".to_owned(),
+                public: "ssh-ed25519 AAAA".to_owned(),
+                private: Secret::new(vec![1, 2, 3]),
+                certificate: Some("ssh-ed25519-cert-v01@openssh.com AAAA".to_owned()),
+                created_at: UnixMillis(3),
+            }),
+        ),
+        (
+            "files",
+            Spec::Storage(Storage {
+                root: "/srv/files".to_owned(),
+                durability: Durability::Relaxed,
+                keep_partial_uploads: true,
+                reserve: ByteSize(1 << 40),
+                case_insensitive: false,
+            }),
+        ),
+        ("cluster", Spec::Settings(Settings::default())),
+        (
+            "partners",
+            Spec::Group(Group {
+                description: "who comes".to_owned(),
+                groups: vec![name("all").into()],
+                roles: vec![name("reader").into()],
+                mounts: Vec::new(),
+                grants: Vec::new(),
+            }),
+        ),
+        (
+            "reader",
+            Spec::Role(Role {
+                description: String::new(),
+                roles: vec![name("lister").into()],
+                grants: Vec::new(),
+            }),
+        ),
+        (
+            "ca",
+            Spec::Authority(Authority {
+                revoked_serials: vec![u64::MAX],
+                revoked_ids: vec!["laptop".to_owned()],
+                revoked_keys: vec!["SHA256:x".to_owned()],
+                ..Authority::ssh_user(vec!["ssh-ed25519 AAAA".to_owned()])
+            }),
+        ),
+        (
+            "clients",
+            Spec::Authority(Authority {
+                allow_stale_crl: true,
+                revocation_source: Some(RevocationSource {
+                    url: "http://crl.example.org/ca.crl".to_owned(),
+                    interval: TimeSpan::hours(2),
+                }),
+                ..Authority::tls_client(
+                    vec![x509::Certificate::kept(b"ca")],
+                    vec![x509::RevocationList::kept(b"crl")],
+                )
+            }),
+        ),
+        (
+            "web",
+            Spec::Certificate(Certificate {
+                issued: Some(Issued {
+                    chain: vec![x509::Certificate::kept(b"own"), x509::Certificate::kept(b"above")],
+                    key: CertificateKey {
+                        public: b"spki".to_vec(),
+                        private: Secret::new(vec![4, 5]),
+                    },
+                }),
+                requested: Some(Requested {
+                    request: b"csr".to_vec(),
+                    key: CertificateKey {
+                        public: b"other".to_vec(),
+                        private: Secret::new(vec![6]),
+                    },
+                }),
+                created_at: UnixMillis(4),
+            }),
+        ),
+        (
+            "b1",
+            Spec::Ban(Ban {
+                target: BanTarget::Network("192.0.2.0/24".parse().unwrap()),
+                reason: "abuse".to_owned(),
+                until: Some(UnixMillis(7)),
+                automatic: true,
+            }),
+        ),
+        (
+            "b2",
+            Spec::Ban(Ban {
+                target: BanTarget::Account(name("alice")),
+                reason: String::new(),
+                until: None,
+                automatic: false,
+            }),
+        ),
+    ];
+    let object = |(text, spec): (&str, Spec)| Object {
+        name: name(text),
+        spec,
+        revision: 42,
+        changed_by: "root@node-1".to_owned(),
+        changed_at: UnixMillis(1_800_000_000_000),
+    };
+    specs.into_iter().map(object).collect()
+}
+
+fn restrictions() -> Restrictions {
+    Restrictions {
+        max_upload_size: Some(ByteSize(5)),
+        files_allowed: vec![Pattern::parse(Syntax::Glob, Scope::FileName, "*.csv").unwrap()],
+        files_denied: Vec::new(),
+        hours: vec![Hours {
+            days: 0x1f,
+            from_minute: 480,
+            to_minute: 1080,
+            zone: "Europe/Berlin".to_owned(),
+        }],
+        session_upload_rate: Some(ByteSize(1)),
+        session_download_rate: Some(ByteSize(2)),
+        upload_rate: Some(ByteSize(3)),
+        download_rate: Some(ByteSize(4)),
+    }
+}
+
+/// One change of each sort.
+fn holdings() -> Vec<EphemeralOp> {
+    let account = Name::parse("alice").unwrap();
+    let until = UnixMillis(9);
+    let lock = Lock {
+        token: u64::MAX.into(),
+        place: StoragePath {
+            storage: Name::parse("files").unwrap(),
+            path: VirtualPath::parse(b"/a/\xff").unwrap(),
+        },
+        infinite: true,
+        exclusive: true,
+        account: account.clone(),
+        owner: "<D:href>alice</D:href>".to_owned(),
+        until,
+    };
+    vec![
+        EphemeralOp::Take(lock),
+        EphemeralOp::Renew {
+            token: 2,
+            account: account.clone(),
+            until,
+        },
+        EphemeralOp::Release {
+            token: 3,
+            account: account.clone(),
+        },
+        EphemeralOp::SignOut {
+            session: 4,
+            ended: SignedOut { account, until },
+        },
+    ]
+}
+
+fn command() -> Command {
+    let objects = one_of_each();
+    let key = |object: &Object<Spec>| ObjectKey {
+        kind: object.spec.kind(),
+        name: object.name.clone(),
+    };
+    let expected = vec![
+        (key(&objects[0]), Expected::Absent),
+        (key(&objects[1]), Expected::Present),
+        (key(&objects[2]), Expected::Revision(9)),
+    ];
+    Command {
+        actor: Actor::Administrator {
+            name: Name::parse("root").unwrap(),
+            token: Name::parse("first").unwrap(),
+            secret_hash: [7; 32],
+        },
+        from: Some("192.0.2.7".parse().unwrap()),
+        at: UnixMillis(5),
+        transaction: Transaction {
+            expected,
+            deletes: vec![key(&objects[3])],
+            seen: vec![(Name::parse("alice").unwrap(), 20_000)],
+            held: holdings(),
+            puts: objects.into_iter().map(|object| (object.name, object.spec)).collect(),
+        },
+    }
+}
+
+fn row_of(object: &Object<Spec>) -> Arc<[u8]> {
+    encode_row(object, &encode_spec(&object.spec))
+}
+
+fn encode_command(command: &Command) -> Vec<u8> {
+    command.clone().encode().to_bytes()
+}
+
+fn decode_command(bytes: &[u8]) -> Result<Command, CodecError> {
+    EncodedCommand::from_bytes(bytes).map(|encoded| encoded.command)
+}
+
+#[test]
+fn rows_round_trip() {
+    for object in one_of_each() {
+        assert_eq!(decode_row(object.spec.kind(), &row_of(&object)).unwrap(), object);
+        let key = ObjectKey {
+            kind: object.spec.kind(),
+            name: object.name,
+        };
+        assert_eq!(parse_row_key(&row_key(&key)).unwrap(), key);
+    }
+}
+
+#[test]
+fn default_values_are_not_stored() {
+    let mut service = Service::http(ServiceKind::Https, 443);
+    assert_eq!(
+        encode_spec(&service.clone().into()).get(),
+        r#"{"kind":"https","port":443}"#
+    );
+    service.http.portal_name = "Smith".to_owned();
+    let expected = r#"{"http":{"portal_name":"Smith"},"kind":"https","port":443}"#;
+    assert_eq!(encode_spec(&service.into()).get(), expected);
+}
+
+/// Another release may order fields differently or write a default. Re-encoding would then give each release its own
+/// state hash.
+#[test]
+fn apply_stores_the_bytes_of_another_release_unchanged() {
+    let foreign = r#"{"root":"/srv","durability":"strict"}"#;
+    let head = r#"{"command":{"actor":{"root":{"node":"n"}},"at":"2027-01-01T00:00:00Z","transaction":{}}"#;
+    let put = |spec: &str| {
+        format!(
+            r#"{}{head},"puts":[{{"kind":"storage","name":"s","spec":{spec}}}]}}"#,
+            '\x01'
+        )
+    };
+    let mut catalog = Catalog::default();
+    let mut occurrences = |revision, spec: &str| {
+        let context = ApplyContext {
+            revision,
+            feature_level: 1,
+        };
+        let applied = catalog.apply(context, &Catalog::decode_command(put(spec).as_bytes()).unwrap());
+        let rows = applied.changes.into_iter().filter_map(|change| change.value);
+        rows.filter(|row| String::from_utf8_lossy(row).contains(foreign))
+            .count()
+    };
+    assert_eq!(occurrences(1, foreign), 2, "the object's row and the history");
+    assert_eq!(
+        occurrences(2, r#"{"root":"/other"}"#),
+        1,
+        "the previous version in the history"
+    );
+    let newer = put(r#"{"root":"/srv","added_later":true}"#);
+    assert!(
+        Catalog::decode_command(newer.as_bytes()).is_err(),
+        "an unknown field was dropped"
+    );
+}
+
+#[test]
+fn every_secret_is_found_and_can_be_replaced() {
+    let mut found = Vec::new();
+    for object in one_of_each() {
+        let mut secrets = object.spec.secrets();
+        found.extend(secrets.iter().map(|(pointer, _)| format!("{}{pointer}", object.name)));
+        secrets
+            .iter_mut()
+            .for_each(|(_, secret)| secret.sealed = b"resealed".to_vec());
+        assert_eq!(object.spec.with_secrets(&secrets).unwrap().secrets(), secrets);
+    }
+    assert_eq!(
+        found,
+        ["main/private", "web/issued/key/private", "web/requested/key/private"]
+    );
+}
+
+#[test]
+fn the_export_order_has_every_kind_after_those_that_it_refers_to() {
+    let order = Kind::export_order();
+    let position = |kind: &Kind| order.iter().position(|other| other == kind).unwrap();
+    assert_eq!(order.len(), Kind::ALL.len());
+    for kind in Kind::ALL {
+        for referenced in kind.referenced_kinds() {
+            assert!(position(referenced) <= position(&kind), "{kind} refers to {referenced}");
+        }
+    }
+}
+
+#[test]
+fn history_rows_and_days_come_back_as_they_were_and_sort_by_time() {
+    let objects = one_of_each();
+    let record = Record {
+        revision: 42,
+        actor: "root@node-1".to_owned(),
+        from: Some("2001:db8::1".parse().unwrap()),
+        at: UnixMillis(7),
+        key: ObjectKey {
+            kind: Kind::Account,
+            name: Name::parse("alice").unwrap(),
+        },
+        before: None,
+        after: Some(objects[0].clone()),
+    };
+    let encoded = encode_record(&record, None, Some(&row_of(&objects[0])));
+    assert_eq!(decode_record(&encoded).unwrap(), record);
+    assert_eq!(history::parse_row_key(&history::row_key(42, 7)), Some((42, 7)));
+    assert!(history::row_key(255, 9) < history::row_key(256, 0));
+    let alice = Name::parse("alice").unwrap();
+    assert_eq!(parse_seen_key(&seen_key(&alice)), Some(alice));
+    assert_eq!(decode::<u32>("day", &encode(&20_000)).unwrap(), 20_000);
+    for other in [&b"account/alice"[..], b"history/short", b"seen/"] {
+        assert_eq!((history::parse_row_key(other), parse_seen_key(other)), (None, None));
+    }
+}
+
+#[test]
+fn commands_and_outcomes_come_back_as_they_were() {
+    assert_eq!(decode_command(&encode_command(&command())).unwrap(), command());
+    let key = ObjectKey {
+        kind: Kind::Service,
+        name: Name::parse("sftp").unwrap(),
+    };
+    for outcome in [
+        Outcome::Applied,
+        Outcome::Rejected(Rejection::Stale {
+            key: key.clone(),
+            current: Some(3),
+        }),
+        Outcome::Rejected(Rejection::Dangling {
+            from: key.clone(),
+            to: key.clone(),
+        }),
+        Outcome::Rejected(Rejection::InUse {
+            key: key.clone(),
+            by: key,
+        }),
+        Outcome::Rejected(Rejection::Locked { token: u128::MAX }),
+        Outcome::Rejected(Denial::NotAdministrator.into()),
+        Outcome::Rejected(Violation::TooManySteps { steps: 7 }.into()),
+    ] {
+        assert_eq!(decode::<Outcome>("outcome", &encode(&outcome)).unwrap(), outcome);
+    }
+}
+
+#[test]
+fn a_pattern_that_this_release_would_compile_to_too_much_stays_readable() {
+    let is_too_big = |source: &String| Pattern::parse(Syntax::Regex, Scope::FileName, source).is_err();
+    let mut longer = (1..).map(|thousands| format!("a{{{thousands}000}}"));
+    let source = longer.find(is_too_big).unwrap();
+    let kept = Pattern::kept(Syntax::Regex, Scope::FileName, &source).unwrap();
+    let mut objects = one_of_each().into_iter();
+    let mut object = objects.find(|object| object.spec.kind() == Kind::Account).unwrap();
+    if let Spec::Account(account) = &mut object.spec {
+        account.restrictions.files_denied.push(kept);
+    }
+    assert_eq!(decode_row(Kind::Account, &row_of(&object)).unwrap(), object);
+}
+
+/// Pins the stored names and, because defaults are omitted, the default values. Adding a field with a default keeps this
+/// test passing. Renaming a field, or changing a default that the fixture relies on, does not.
+#[test]
+fn the_pinned_encoding_stays_readable_and_is_still_written() {
+    let pinned: serde_json::Value = serde_json::from_str(include_str!("command.json")).unwrap();
+    assert_eq!(decode_command(&encode(&pinned)).unwrap(), command());
+    assert_eq!(
+        decode::<serde_json::Value>("command", &encode_command(&command())).unwrap(),
+        pinned
+    );
+}
+
+#[test]
+fn a_newer_format_is_refused_with_advice() {
+    let mut bytes = encode_command(&command());
+    bytes[0] = 2;
+    assert!(decode_command(&bytes).unwrap_err().reason.contains("upgrade this node"));
+}
+
+#[test]
+fn cut_or_longer_bytes_are_refused() {
+    let bytes = encode_command(&command());
+    for length in 0..bytes.len() {
+        assert!(
+            decode_command(&bytes[..length]).is_err(),
+            "{length} of {} bytes",
+            bytes.len()
+        );
+    }
+    assert!(decode_command(&[&bytes[..], b"x"].concat()).is_err());
+}

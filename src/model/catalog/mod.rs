@@ -1,0 +1,36 @@
+//! The replicated configuration: resource definitions, the commands that change them, and the view that readers use.
+//!
+//! This module does no I/O and reads no clock. The cluster crate replicates it, and `admin` exposes it as an API.
+
+pub mod account_store;
+pub mod apply;
+pub mod codec;
+pub mod command;
+pub mod ephemeral;
+pub mod feature_level;
+pub mod fields;
+pub mod history;
+pub mod inherit;
+pub mod limits;
+mod memo;
+pub mod rejection;
+pub mod resource;
+mod resources;
+#[cfg(any(test, feature = "testing"))]
+#[allow(clippy::unwrap_used)]
+pub mod testing;
+pub mod tombstones;
+pub mod view;
+
+pub use account_store::Accounts;
+pub use apply::Catalog;
+pub use codec::EncodedCommand;
+pub use command::{Actor, Command, Expected, Outcome, Transaction};
+pub use ephemeral::{EphemeralOp, EphemeralState, Lock, SignedOut, StoragePath};
+pub use fields::*;
+pub use memo::Latest;
+pub use rejection::{Denial, Rejection, Violation};
+pub use resource::{FieldError, KindInfo, Registered, Resource};
+pub use resources::*;
+pub use tombstones::Deleted;
+pub use view::{AgeSource, Object, ObjectKey, ObjectMap, ViewSource};

@@ -1,0 +1,17 @@
+//! IDs, paths, resource definitions, the catalog state machine and permission checks.
+//!
+//! [`catalog`] defines the replicated configuration and publishes it as immutable views. [`access`] decides what an
+//! account may do under a view. Neither performs I/O, reads a clock or draws random numbers.
+
+pub mod access;
+pub mod catalog;
+pub mod clock;
+pub mod credential;
+pub mod ids;
+#[cfg(feature = "injected-bugs")]
+pub mod injected_bugs;
+pub mod openapi;
+pub mod path;
+pub mod schema;
+pub mod units;
+pub mod x509;

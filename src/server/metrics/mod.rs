@@ -1,0 +1,173 @@
+//! Metrics that are read from the state of the node at each scrape.
+
+use std::collections::BTreeMap;
+
+use argosy_cluster::ClusterStatus;
+use argosy_events::metrics::Samples;
+use argosy_model::ids::Name;
+
+use crate::server::reconcile::Enforced;
+
+/// Reports the version of the program.
+pub fn build(samples: &mut Samples) {
+    samples.gauge(
+        "argosy_build_info",
+        "Always 1. The label is the version of Argosy.",
+        &[("version", env!("CARGO_PKG_VERSION"))],
+        1,
+    );
+}
+
+/// Reports the state of Raft as this node sees it.
+pub fn cluster(samples: &mut Samples, status: &ClusterStatus) {
+    samples.gauge("argosy_raft_term", "Current Raft term.", &[], status.term as f64);
+    samples.gauge(
+        "argosy_raft_is_leader",
+        "1 if this node is the leader.",
+        &[],
+        status.leader == Some(status.node),
+    );
+    samples.gauge(
+        "argosy_raft_leader_id",
+        "Node ID of the leader, or 0 if no leader is known.",
+        &[],
+        status.leader.map_or(0.0, |id| id.0 as f64),
+    );
+    samples.gauge(
+        "argosy_raft_quorum",
+        "1 if this node had contact with a quorum within the last election timeout.",
+        &[],
+        status.quorum,
+    );
+    samples.gauge(
+        "argosy_raft_committed_index",
+        "Highest log index known to be committed.",
+        &[],
+        status.committed as f64,
+    );
+    samples.gauge(
+        "argosy_raft_applied_index",
+        "Highest log index applied on this node.",
+        &[],
+        status.applied as f64,
+    );
+    samples.gauge(
+        "argosy_raft_apply_lag_entries",
+        "Committed log entries not yet applied on this node.",
+        &[],
+        status.committed.saturating_sub(status.applied) as f64,
+    );
+    samples.gauge(
+        "argosy_raft_last_log_index",
+        "Highest index in the log of this node.",
+        &[],
+        status.last_log as f64,
+    );
+    for (kind, voter) in [("voter", true), ("learner", false)] {
+        let count = status.members.values().filter(|member| member.voter == voter).count();
+        samples.gauge(
+            "argosy_raft_members",
+            "Cluster members by kind.",
+            &[("kind", kind)],
+            count as f64,
+        );
+    }
+    for (id, index) in &status.replicated {
+        let member = status.members.get(id);
+        let name = member.map_or_else(|| id.to_string(), |member| member.name.clone());
+        samples.gauge(
+            "argosy_raft_replicated_index",
+            "Highest log index replicated to each member. Reported by the leader only.",
+            &[("member", &name)],
+            *index as f64,
+        );
+    }
+    samples.counter(
+        "argosy_raft_log_fsyncs_total",
+        "Fsync calls on the Raft log.",
+        &[],
+        status.log_fsyncs as f64,
+    );
+    samples.counter(
+        "argosy_raft_log_fsync_seconds_total",
+        "Time spent in fsync calls on the Raft log.",
+        &[],
+        status.log_fsync_seconds,
+    );
+    samples.gauge(
+        "argosy_state_diverged",
+        "1 while this node's state differs from the majority's. The node is not ready until it is repaired.",
+        &[],
+        status.standing.not_ready.is_some(),
+    );
+    samples.gauge(
+        "argosy_state_without_majority",
+        "1 while no majority of nodes has the same state. Changes are blocked until an operator intervenes.",
+        &[],
+        status.standing.no_majority,
+    );
+    samples.gauge(
+        "argosy_data_dir_low_space",
+        "1 while the data directory is low on space. The node rejects changes while it is the leader.",
+        &[],
+        status.standing.low_space,
+    );
+    samples.gauge(
+        "argosy_leader_last_contact_seconds",
+        "Time since the last contact with a leader confirmed by a quorum. Persists across restarts.",
+        &[],
+        status.standing.confirmed_age_seconds,
+    );
+}
+
+/// Reports the progress of the reconciler.
+pub fn enforcement(samples: &mut Samples, enforced: &Enforced) {
+    samples.gauge(
+        "argosy_enforced_revision",
+        "Configuration revision that this node enforces.",
+        &[],
+        enforced.revision as f64,
+    );
+    samples.gauge(
+        "argosy_enforcement_failures",
+        "Objects that this node failed to enforce, such as a service whose port is in use.",
+        &[],
+        enforced.failures.len() as f64,
+    );
+}
+
+/// Reports the number of open sessions, given the protocol of each.
+pub fn sessions(samples: &mut Samples, protocols: impl Iterator<Item = &'static str>) {
+    let mut counts = BTreeMap::from([("sftp", 0)]);
+    for protocol in protocols {
+        *counts.entry(protocol).or_default() += 1;
+    }
+    for (protocol, count) in counts {
+        samples.gauge(
+            "argosy_sessions",
+            "Open sessions on this node.",
+            &[("protocol", protocol)],
+            count,
+        );
+    }
+}
+
+/// Reports the health of each of the given storages.
+pub fn storages<'a>(
+    samples: &mut Samples,
+    names: impl Iterator<Item = &'a Name>,
+    is_unhealthy: impl Fn(&Name) -> bool,
+) {
+    for name in names {
+        samples.gauge(
+            "argosy_storage_unhealthy",
+            "1 if the storage is unresponsive or missing, or failed when this node last used it.",
+            &[("storage", name.as_str())],
+            is_unhealthy(name),
+        );
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;

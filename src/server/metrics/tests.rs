@@ -1,0 +1,93 @@
+//! Checks the text of a scrape, line by line.
+
+use std::time::Duration;
+
+use argosy_events::Journal;
+use argosy_events::metrics::Metrics;
+use argosy_model::catalog::View;
+use argosy_model::clock::{Clock, UnixMillis};
+
+use super::*;
+use crate::server::cluster::clock_skew::Clocks;
+
+#[test]
+fn a_scrape_reports_state_and_counters() {
+    let (metrics, folder) = (Metrics::default(), tempfile::tempdir().unwrap());
+    let journal = Journal::open_with_metrics(folder.path(), "n", Clock::system(), &metrics).unwrap();
+    journal.tally().sent(6);
+    journal
+        .tally()
+        .fsynced(&Name::parse("disk").unwrap(), Duration::from_millis(250));
+    let names = ["disk", "nfs"].map(|name| Name::parse(name).unwrap());
+    let machine = Clock::fixed(UnixMillis(1_800_000_000_000));
+    let clocks = Clocks {
+        machine,
+        of_cluster: Clock::fixed(UnixMillis(1_800_000_090_500)),
+    };
+    let status = ClusterStatus {
+        cluster: "c".to_owned(),
+        node: argosy_cluster::NodeId(1),
+        role: "leader",
+        leader: Some(argosy_cluster::NodeId(1)),
+        term: 4,
+        committed: 10,
+        applied: 8,
+        last_log: 11,
+        quorum: true,
+        replicated: [(argosy_cluster::NodeId(2), 9)].into(),
+        members: Default::default(),
+        feature_level: 1,
+        state_hash: String::new(),
+        log_fsyncs: 5,
+        log_fsync_seconds: 0.25,
+        standing: Default::default(),
+    };
+    let enforced = Enforced {
+        revision: 8,
+        ..Enforced::default()
+    };
+    metrics.on_scrape("node", move |samples| {
+        build(samples);
+        cluster(samples, &status);
+        enforcement(samples, &enforced);
+        sessions(samples, ["ftp", "ftp"].into_iter());
+        storages(samples, names.iter(), |name| name.as_str() == "disk");
+        clocks.report_metrics(samples);
+        crate::server::accounts::bans::report_metrics(samples, &View::default(), UnixMillis(0));
+    });
+    let text = metrics.render();
+    for line in [
+        concat!("argosy_build_info{version=\"", env!("CARGO_PKG_VERSION"), "\"} 1"),
+        "argosy_raft_term 4",
+        "argosy_clock_offset_seconds -90.5",
+        "argosy_raft_is_leader 1",
+        "argosy_raft_committed_index 10",
+        "argosy_raft_applied_index 8",
+        "argosy_raft_apply_lag_entries 2",
+        "argosy_raft_log_fsync_seconds_total 0.25",
+        "argosy_raft_replicated_index{member=\"2\"} 9",
+        "argosy_state_diverged 0",
+        "argosy_data_dir_low_space 0",
+        "argosy_leader_last_contact_seconds 0",
+        "argosy_enforced_revision 8",
+        "argosy_sessions{protocol=\"ftp\"} 2",
+        "argosy_sessions{protocol=\"sftp\"} 0",
+        "argosy_bans{target=\"account\"} 0",
+        "argosy_transferred_bytes_total{direction=\"in\"} 0",
+        "argosy_transferred_bytes_total{direction=\"out\"} 6",
+        "argosy_storage_fsync_duration_seconds_bucket{storage=\"disk\",le=\"0.1\"} 0",
+        "argosy_storage_fsync_duration_seconds_bucket{storage=\"disk\",le=\"0.5\"} 1",
+        "argosy_storage_fsync_duration_seconds_sum{storage=\"disk\"} 0.25",
+        "argosy_storage_unhealthy{storage=\"disk\"} 1",
+        "argosy_storage_unhealthy{storage=\"nfs\"} 0",
+    ] {
+        assert!(text.lines().any(|found| found == line), "no line `{line}` in:\n{text}");
+    }
+    for name in text
+        .lines()
+        .filter(|line| !line.starts_with('#'))
+        .filter_map(|line| line.split(['{', ' ']).next())
+    {
+        assert!(name.starts_with("argosy_"), "{name}");
+    }
+}

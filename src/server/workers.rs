@@ -1,0 +1,133 @@
+//! Starts the background workers of a node under its [`Supervisor`].
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use argosy_cluster::Cluster;
+use argosy_events::Journal;
+use argosy_model::catalog::Catalog;
+use argosy_session::Registry;
+use argosy_vfs::Vfs;
+use tokio::sync::{OnceCell, watch};
+use tokio::task::JoinHandle;
+
+use super::accounts::lock_service::{self, LockService};
+use super::accounts::{bans, last_used, session_slots};
+use super::cluster::clock_skew::Clocks;
+use super::cluster::{cluster_events, reseal};
+use super::crl_refresh::Revocations;
+use super::staging_gc;
+use super::supervisor::WorkerKind::{Essential, Housekeeping};
+use super::supervisor::{StopSignal, Supervisor};
+use crate::server::reconcile::{Enforced, Reconciler};
+
+/// The handles that housekeeping workers use. Every run of a worker gets a clone.
+#[derive(Clone)]
+pub struct WorkerContext {
+    pub cluster: Cluster<Catalog>,
+    pub node: String,
+    pub clocks: Clocks,
+    pub journal: Journal,
+    pub registry: Arc<Registry>,
+    pub vfs: Vfs,
+    pub holdings: Arc<LockService>,
+    pub enforced: watch::Receiver<Enforced>,
+}
+
+/// Starts the housekeeping workers and returns them in the order in which shutdown waits for them.
+pub fn start_housekeeping(supervisor: &Supervisor, context: WorkerContext, stop: StopSignal) -> Vec<JoinHandle<()>> {
+    // Survives restarts, so that a restart does not make the cleanup trust a clock that has jumped ahead.
+    let ages = staging_gc::Ages::new(context.clocks.of_cluster.now(), Instant::now());
+    let ages = Arc::new(parking_lot::Mutex::new(ages));
+    let mut workers = Spawner {
+        supervisor,
+        context,
+        stop,
+        tasks: Vec::new(),
+    };
+    workers.spawn("clock-skew", |cx, stop| cx.clocks.run(cx.cluster, stop));
+    workers.spawn("session-slots", |cx, stop| {
+        session_slots::tell(cx.cluster, cx.registry, stop)
+    });
+    workers.spawn("last-used", |cx, stop| {
+        last_used::run(cx.cluster, cx.registry, cx.clocks.of_cluster, cx.node, stop)
+    });
+    workers.spawn("reseal", |cx, stop| {
+        reseal::run(cx.cluster, cx.clocks.of_cluster, cx.node, stop)
+    });
+    workers.spawn("crl-refresh", |cx, stop| {
+        Revocations::new(cx.cluster, cx.clocks.of_cluster, cx.journal, &cx.node).run(stop)
+    });
+    workers.spawn("cluster-events", |cx, stop| {
+        cluster_events::record(cx.cluster, cx.journal, cx.enforced, stop)
+    });
+    workers.spawn("lock-expiry", |cx, stop| {
+        lock_service::forget_ended(cx.cluster, cx.clocks.of_cluster, cx.node, stop)
+    });
+    workers.spawn("sign-out-retry", |cx, stop| lock_service::tell_ended(cx.holdings, stop));
+    workers.spawn("ban-expiry", |cx, stop| {
+        bans::remove_ended(cx.cluster, cx.clocks.of_cluster, cx.node, stop)
+    });
+    workers.spawn("staging-gc", move |cx, stop| {
+        staging_gc::clean(cx.vfs, cx.cluster, cx.clocks, ages.clone(), stop)
+    });
+    workers.tasks
+}
+
+struct Spawner<'a> {
+    supervisor: &'a Supervisor,
+    context: WorkerContext,
+    stop: StopSignal,
+    tasks: Vec<JoinHandle<()>>,
+}
+
+impl Spawner<'_> {
+    fn spawn<F>(&mut self, name: &'static str, run: impl Fn(WorkerContext, StopSignal) -> F + Send + Sync + 'static)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let context = self.context.clone();
+        let run = move |stop| run(context.clone(), stop);
+        self.tasks
+            .push(self.supervisor.spawn(name, Housekeeping, self.stop.clone(), run));
+    }
+}
+
+/// Starts the two essential workers, which enforce the configuration on services and on sessions.
+///
+/// `prepare` runs to completion once, before the first port opens. After `stop`, sessions are still checked until all
+/// connections have drained; the returned handle resolves after that.
+pub fn start_reconcilers<F>(
+    supervisor: &Supervisor,
+    reconciler: Reconciler,
+    prepare: impl Fn(StopSignal) -> F + Send + Sync + 'static,
+    stop: StopSignal,
+) -> JoinHandle<()>
+where
+    F: Future<Output = ()> + Send + 'static,
+{
+    let (checked, sessions_checked) = watch::channel(0);
+    let (drained, until_drained) = watch::channel(false);
+    let (sessions, view) = (reconciler.sessions.clone(), reconciler.view.clone());
+    let revisions = reconciler.revisions.clone();
+    let sessions = supervisor.spawn("session-reconciler", Essential, until_drained, move |stop| {
+        sessions
+            .clone()
+            .run(view.clone(), revisions.clone(), checked.clone(), stop)
+    });
+    // The reconciler owns the open ports. It outlives each run, so a restart neither closes nor rebinds them.
+    let state = Arc::new((tokio::sync::Mutex::new(reconciler), OnceCell::new()));
+    let services = supervisor.spawn("service-reconciler", Essential, stop, move |stop| {
+        let (state, preparing, sessions_checked) = (state.clone(), prepare(stop.clone()), sessions_checked.clone());
+        async move {
+            let (reconciler, prepared) = &*state;
+            prepared.get_or_init(|| preparing).await;
+            reconciler.lock().await.run(sessions_checked, stop).await;
+        }
+    });
+    tokio::spawn(async move {
+        let _ = services.await;
+        drained.send_replace(true);
+        let _ = sessions.await;
+    })
+}

@@ -1,0 +1,12 @@
+//! What the SSH, FTP and HTTP servers share.
+//!
+//! [`ServiceContext`] gives a server access to its node and starts sessions in the same way for every protocol. The
+//! traits in [`locks`] and [`account_sessions`] reach cluster-wide state without a dependency on the cluster.
+
+pub mod account_sessions;
+pub mod context;
+pub mod error_log;
+pub mod locks;
+pub mod tree;
+
+pub use context::ServiceContext;

@@ -1,0 +1,127 @@
+//! The data and response headers shared by all pages, and the display of user-supplied names.
+//!
+//! The markup is in `templates`, where askama escapes every expression. Do not use the `safe` filter.
+
+use argosy_model::ids::Name;
+use askama::Template;
+use http::{StatusCode, header};
+
+use super::assets;
+use crate::connection::Connection;
+use crate::response::{self, Response};
+
+/// What a page of ours may do: nothing but what its own scripts and styles do with this server.
+pub const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; \
+                          connect-src 'self'; form-action 'self'; frame-src 'self' blob:; base-uri 'none'; \
+                          frame-ancestors 'none'";
+
+/// Characters that are not seen, or that turn round what stands after them.
+fn is_hidden(character: char) -> bool {
+    character.is_control()
+        || matches!(character,
+            '\u{ad}' | '\u{61c}' | '\u{180e}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}'
+            | '\u{2060}'..='\u{206f}' | '\u{feff}' | '\u{fff9}'..='\u{fffb}' | '\u{e0000}'..='\u{e007f}')
+}
+
+/// A name as text: what is not UTF-8 is replaced, what is not seen is named.
+pub fn plain(name: impl AsRef<[u8]>) -> String {
+    let name = name.as_ref();
+    let mut shown = String::with_capacity(name.len());
+    for character in String::from_utf8_lossy(name).chars() {
+        if is_hidden(character) {
+            shown.push_str(&format!("\u{27e8}U+{:04X}\u{27e9}", u32::from(character)));
+        } else {
+            shown.push(character);
+        }
+    }
+    shown
+}
+
+/// The data that `base.html` needs. Every page has it in a field named `layout`.
+pub(super) struct Layout<'a> {
+    /// The service's `portal_name`, if it has one.
+    pub(super) portal: Option<String>,
+    /// The signed-in account. Without one, the page has no header bar.
+    pub(super) account: Option<&'a Name>,
+}
+
+impl<'a> Layout<'a> {
+    pub(super) fn new(connection: &Connection, account: Option<&'a Name>) -> Self {
+        let name = connection.spoken().portal_name;
+        let portal = (!name.is_empty()).then(|| plain(name));
+        Self { portal, account }
+    }
+
+    /// Returns the URL of a script, style sheet or image.
+    pub(super) fn asset(&self, name: &str) -> String {
+        assets::href(name)
+    }
+}
+
+/// Renders `page` into a response with the security headers of the web client.
+pub(super) fn render(page: &impl Template, status: StatusCode) -> Response {
+    let html = match page.render() {
+        Ok(html) => html,
+        Err(error) => {
+            tracing::error!(%error, "failed to render a page");
+            return response::empty(StatusCode::INTERNAL_SERVER_ERROR);
+        }
+    };
+    let mut answer = response::with(status, response::whole(html));
+    response::set(&mut answer, header::CONTENT_TYPE, "text/html; charset=utf-8");
+    response::set(&mut answer, header::CACHE_CONTROL, "no-store");
+    response::set(&mut answer, header::CONTENT_SECURITY_POLICY, POLICY);
+    // Not `no-referrer`: then forms would not say where they come from.
+    response::set(&mut answer, header::REFERRER_POLICY, "same-origin");
+    let resource = http::HeaderName::from_static("cross-origin-resource-policy");
+    response::set(&mut answer, resource, "same-origin");
+    answer
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Template)]
+    #[template(ext = "html", source = "{{ text }}")]
+    struct Text<'a> {
+        text: &'a str,
+    }
+
+    #[derive(Template)]
+    #[template(ext = "html", source = r#"{% import "macros.html" as ui %}{{ ui::name(name) }}"#)]
+    struct FileName<'a> {
+        name: &'a [u8],
+    }
+
+    #[test]
+    fn nothing_in_a_text_becomes_markup() {
+        for (text, expected) in [
+            ("plain", "plain"),
+            (
+                "\"><script>alert(1)</script>",
+                "&#34;&#62;&#60;script&#62;alert(1)&#60;/script&#62;",
+            ),
+            ("it's & that", "it&#39;s &#38; that"),
+            ("&lt;", "&#38;lt;"),
+        ] {
+            assert_eq!(Text { text }.to_string(), expected);
+        }
+    }
+
+    #[test]
+    fn what_hides_in_a_name_is_shown_and_turns_nothing_round() {
+        for (name, expected) in [
+            (
+                "harmless\u{202e}gpj.exe".as_bytes(),
+                "<bdi>harmless⟨U+202E⟩gpj.exe</bdi>",
+            ),
+            ("a\u{2066}b\u{200b}".as_bytes(), "<bdi>a⟨U+2066⟩b⟨U+200B⟩</bdi>"),
+            (b"line\nbreak\x7f", "<bdi>line⟨U+000A⟩break⟨U+007F⟩</bdi>"),
+            (b"\xff<b>", "<bdi>\u{fffd}&#60;b&#62;</bdi>"),
+            ("שלום".as_bytes(), "<bdi>שלום</bdi>"),
+        ] {
+            assert_eq!(FileName { name }.to_string(), expected);
+        }
+    }
+}
