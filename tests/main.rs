@@ -2,7 +2,12 @@
 //!
 //! `tests/run` installs the clients and runs these tests as root. Mark a test that is slow or needs a GUI or FUSE with
 //! `#[ignore = "full: <reason>"]`; only `tests/run --full` runs it.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    reason = "tests fail by panicking"
+)]
 
 mod admin;
 mod auth;

@@ -1,7 +1,6 @@
 //! Every bug that the harness found stays found: the README names where it was seen and the tests that hold it, and all
 //! of these are there.
-
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::unwrap_used, clippy::panic, reason = "tests fail by panicking")]
 
 use std::path::Path;
 

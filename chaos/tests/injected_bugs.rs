@@ -2,8 +2,7 @@
 //! cluster crate in simulation, those that only real nodes show with a program of their own. Needs the feature
 //! `planted`, and root for the real nodes:
 //! `cargo test --workspace --features argosy-chaos/injected-bugs --test injected_bugs`.
-
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

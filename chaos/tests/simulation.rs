@@ -1,7 +1,6 @@
 //! The simulation itself: it repeats itself, and named runs that once failed go well. Not among the unit tests: those
 //! would compile consensus once more.
-
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 use std::time::Duration;
 

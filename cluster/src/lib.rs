@@ -36,6 +36,7 @@ mod node_id;
 pub mod outcome;
 mod raft;
 #[cfg(any(test, feature = "sim"))]
+#[allow(clippy::unwrap_used, clippy::panic, reason = "test support")]
 pub mod sim;
 mod store;
 mod transport;

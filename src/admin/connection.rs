@@ -130,7 +130,6 @@ async fn nothing_asked(seen: &Activity, idle: Duration) {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use axum::routing::get;
     use http_body_util::Empty;

@@ -21,10 +21,9 @@ pub mod changes;
 pub mod request;
 pub mod security;
 #[cfg(any(test, feature = "testing"))]
-#[allow(clippy::unwrap_used)]
+#[allow(clippy::unwrap_used, reason = "test support")]
 pub mod testing;
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;
 
 use std::sync::Arc;

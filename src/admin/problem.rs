@@ -226,7 +226,6 @@ impl IntoResponse for Problem {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use argosy_cluster::RequestId;
     use argosy_model::catalog::{Kind, ObjectKey};

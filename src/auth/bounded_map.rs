@@ -49,7 +49,6 @@ impl<K: Hash + Eq, V> Table<K, V> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

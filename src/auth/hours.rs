@@ -57,7 +57,6 @@ fn holds(hours: &Hours, day: u8, minute: u16) -> bool {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -176,7 +176,6 @@ fn generate_rsa() -> Result<PrivateKey, GenerateKeyError> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::HostIdentity;

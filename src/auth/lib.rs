@@ -439,5 +439,4 @@ pub fn shown_claim(claimed: &str) -> String {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;

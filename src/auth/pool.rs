@@ -185,7 +185,6 @@ fn answer(job: Job) {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -308,7 +308,6 @@ fn policy_word(policy: SshPolicy) -> &'static str {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

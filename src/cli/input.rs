@@ -198,7 +198,6 @@ pub fn secret_file(path: &Path) -> Result<String, CliError> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -254,5 +254,4 @@ async fn ask(context: &Context, command: Command) -> Result<(), CliError> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;

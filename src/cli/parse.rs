@@ -98,7 +98,6 @@ pub fn list(values: impl IntoIterator<Item = impl Into<Value>>) -> Option<Value>
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -277,7 +277,6 @@ fn whole(head: &str, number: u64, rest: &[u8]) -> Vec<u8> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::fs::OpenOptions;
 

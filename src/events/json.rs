@@ -90,7 +90,6 @@ fn path_fields<S: Serializer>(key: &str, path: &VirtualPath, serializer: S) -> R
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use argosy_model::ids::{Name, SessionId};
 

@@ -411,5 +411,4 @@ impl From<FileVerb> for &'static str {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;

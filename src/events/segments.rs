@@ -56,7 +56,6 @@ fn number_of(line: &[u8]) -> Option<u64> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use argosy_model::clock::{Clock, UnixMillis};
 

@@ -155,7 +155,6 @@ impl std::str::FromStr for SessionId {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -200,7 +200,6 @@ pub fn contains(networks: &[IpNet], address: IpAddr) -> bool {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

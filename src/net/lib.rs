@@ -273,5 +273,4 @@ async fn accept(listener: TcpListener, admission: Arc<Admission>) {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;

@@ -244,7 +244,6 @@ fn site_of(network: IpAddr) -> Option<Ipv6Addr> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

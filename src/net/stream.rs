@@ -413,7 +413,6 @@ impl AsyncWrite for Wire {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::future::poll_fn;
 

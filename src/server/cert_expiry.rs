@@ -67,7 +67,6 @@ fn end(label: &'static str, name: &Name, at: Option<UnixMillis>) -> Option<End> 
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::sync::Arc;
 

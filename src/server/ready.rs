@@ -28,7 +28,6 @@ pub fn reasons(view: &View, enforced: &Enforced, node: &str, age: impl FnOnce() 
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use argosy_model::catalog::testing::object;
     use argosy_model::catalog::{Service, Settings};

@@ -296,7 +296,6 @@ pub async fn until_stopped(mut stop: StopSignal, work: impl Future<Output = ()>)
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::time::Instant;
 

@@ -23,7 +23,6 @@ fn tell(told: &LogLimiter, error: &VfsError, session: &Session) {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::sync::Arc;
 

@@ -4,7 +4,7 @@
 
 pub mod slots;
 #[cfg(any(test, feature = "testing"))]
-#[allow(clippy::unwrap_used)]
+#[allow(clippy::unwrap_used, reason = "test support")]
 pub mod testing;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -387,7 +387,6 @@ fn leak() {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

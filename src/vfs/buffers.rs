@@ -110,7 +110,6 @@ impl Drop for Chunk {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

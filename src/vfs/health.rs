@@ -131,7 +131,6 @@ pub(super) fn recovered(storage: &Name, journal: &Journal) {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use argosy_model::clock::Clock;
 

@@ -45,7 +45,6 @@ mod sync;
 #[cfg(any(test, feature = "testing"))]
 mod testing;
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;
 mod types;
 mod write_queue;

@@ -83,7 +83,6 @@ fn date_text(at: UnixMillis, now: UnixMillis) -> String {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use bytes::Bytes;
 

@@ -289,7 +289,6 @@ fn work(shared: &Arc<Shared>) {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use argosy_model::catalog::{Durability, testing};
     use argosy_model::units::ByteSize;

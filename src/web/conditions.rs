@@ -192,7 +192,6 @@ pub fn ranges(headers: &HeaderMap, size: u64, current: Current<'_>) -> Ranges {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

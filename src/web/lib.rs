@@ -121,5 +121,4 @@ impl Serve for HttpService {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;

@@ -61,7 +61,6 @@ fn detail(error: &VfsError, session: &Session) -> String {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use argosy_model::catalog::Operation;
     use argosy_session::CloseReason;

@@ -406,7 +406,6 @@ pub fn signed_out() -> CloseReason {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -52,7 +52,6 @@ impl Leaders {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

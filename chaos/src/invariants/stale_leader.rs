@@ -77,7 +77,6 @@ fn shared_places(written: &[(&Operation, u64)]) -> Vec<Broken> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::oracle::Action;

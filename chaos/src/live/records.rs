@@ -99,7 +99,6 @@ fn row(entry: &Value) -> Option<Row> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::time::Duration;
 

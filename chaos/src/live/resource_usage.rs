@@ -177,7 +177,6 @@ fn of_name(name: &str) -> Found {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -13,5 +13,4 @@ pub use register::{Register, RegisterStep, calls_of};
 pub use slots::{Slots, Taken};
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;

@@ -214,7 +214,6 @@ fn failed(what: &str, error: rcgen::Error) -> NodeError {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

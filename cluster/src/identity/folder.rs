@@ -282,7 +282,6 @@ fn parse_peer(line: &str) -> Result<KnownPeer, IdentityFileError> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 pub(super) mod tests {
     use std::os::unix::fs::PermissionsExt;
 

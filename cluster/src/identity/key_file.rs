@@ -235,7 +235,6 @@ fn hold(folder: &Path) -> Result<File, NodeError> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::fs;
     use std::os::unix::fs::PermissionsExt;

@@ -148,7 +148,6 @@ fn bound(id: u32, context: &[u8]) -> Aad<Vec<u8>> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

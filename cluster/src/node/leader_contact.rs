@@ -126,7 +126,6 @@ fn heard_before(stored: &ConfirmedV1, now: &Now) -> i64 {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

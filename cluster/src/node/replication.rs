@@ -152,7 +152,6 @@ impl<M: StateMachine> Listener<M> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use futures_util::FutureExt;
     use tokio::sync::{mpsc, watch};

@@ -102,7 +102,6 @@ fn after_all(prefix: &[u8]) -> Vec<u8> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::sim::MemoryStore;

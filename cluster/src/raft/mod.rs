@@ -31,7 +31,6 @@ mod snapshot;
 mod snapshot_policy;
 mod state;
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;
 mod types;
 

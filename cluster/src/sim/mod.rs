@@ -13,17 +13,14 @@ mod scoped;
 mod world;
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod divergence;
 #[cfg(test)]
 mod ledger;
 #[cfg(test)]
 mod run;
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod scenarios;
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;
 
 use std::time::Duration;

@@ -281,7 +281,6 @@ fn take_marker(folder: &Path, marker: &Path) -> io::Result<bool> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::envelope::LogIdV1;

@@ -230,7 +230,6 @@ impl<R: Read> Read for HashingReader<R> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::sim::MemoryValues;

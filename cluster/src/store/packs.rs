@@ -199,7 +199,6 @@ fn each_packed<'a>(mut pack: &'a [u8], mut row: impl FnMut(&'a [u8], &'a [u8])) 
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use proptest::prelude::*;
 

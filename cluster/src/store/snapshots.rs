@@ -276,7 +276,6 @@ impl SnapshotSink for Receiving {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::envelope::LogIdV1;

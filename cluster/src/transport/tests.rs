@@ -1,5 +1,4 @@
 //! Two and more transports talking over real TCP on 127.0.0.1.
-#![allow(clippy::unwrap_used)]
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};

@@ -91,5 +91,4 @@ pub fn strong(kind: KeyKind) -> Result<(), TlsKeyError> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;

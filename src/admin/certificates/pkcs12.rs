@@ -152,7 +152,6 @@ fn take(certificates: &mut Vec<Certificate>, fits: impl Fn(&Facts) -> bool) -> O
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use argosy_model::x509::testing::{anchor, issued, issuer, issuer_below, signed_anew};
     use pkcs5::der::Encode;

@@ -72,7 +72,6 @@ fn merge(target: Value, patch: &Value) -> Value {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use serde_json::json;
 

@@ -94,7 +94,6 @@ fn without_old_credentials(was: &Spec, now: Option<&Spec>) -> Option<Target> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use argosy_model::catalog::{
         AdminRole, Administrator, Authority, Ban, BanTarget, ClientCertificates, Kind, PasswordHash, Service, Settings,

@@ -166,7 +166,6 @@ impl Follower {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use argosy_model::catalog::{Durability, Object, Storage};
     use argosy_model::clock::UnixMillis;

@@ -526,5 +526,4 @@ pub fn page(view: &View, kind: Kind, selection: &Selection) -> Page {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;

@@ -139,7 +139,6 @@ pub(super) fn mark_unset(schema: &Value, value: &mut Value) {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use schemars::JsonSchema;
     use serde::{Deserialize, Serialize};

@@ -71,7 +71,6 @@ fn malformed(detail: &str) -> Problem {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -322,7 +322,6 @@ pub fn json(bytes: &[u8]) -> Result<Value, Problem> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

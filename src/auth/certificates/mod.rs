@@ -191,5 +191,4 @@ fn not_revoked(authority: &Authority, certified: &CertifiedKey) -> Result<(), Au
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;

@@ -194,5 +194,4 @@ pub(super) fn lets_in(account: &Account, certificate: &ClientCertificate) -> Res
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;

@@ -227,7 +227,6 @@ fn earned(count: Count, settings: &Settings, now: Instant) -> Duration {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

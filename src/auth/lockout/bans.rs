@@ -139,7 +139,6 @@ impl LatestBans {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -224,5 +224,4 @@ fn present_credential(account: &Object<Account>) -> Option<Credential> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;

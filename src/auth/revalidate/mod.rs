@@ -230,5 +230,4 @@ impl AuthContext<'_> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;

@@ -362,5 +362,4 @@ fn hash(secret: &str) -> [u8; 32] {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;

@@ -217,7 +217,6 @@ fn sentence(name: &str, data: &Value) -> String {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use serde_json::json;
 

@@ -264,7 +264,6 @@ async fn within<T>(limit: Duration, work: impl Future<Output = std::io::Result<T
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

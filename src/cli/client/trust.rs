@@ -239,7 +239,6 @@ impl ServerCertVerifier for Pinned {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -142,7 +142,6 @@ impl Run for SessionCommand {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use serde_json::json;
 

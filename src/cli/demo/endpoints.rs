@@ -51,7 +51,6 @@ fn endpoint(spec: &Value, number: u8) -> Option<SocketAddr> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use serde_json::json;
 

@@ -513,7 +513,6 @@ fn finish(mut command: Command, input: Option<&str>) -> Result<String, DemoError
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -210,7 +210,6 @@ fn remove(spec: &mut Value, scope: &ScopeArgs) -> bool {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

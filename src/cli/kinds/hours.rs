@@ -78,7 +78,6 @@ fn days(text: &str) -> Result<Vec<&'static str>, ValueError> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -214,7 +214,6 @@ fn gather(name: &str, value: &Value, lines: &mut Vec<(String, String)>) {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use serde_json::json;
 

@@ -314,7 +314,6 @@ fn integer(schema: &Value, text: &str) -> Result<Value, ValueError> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::sync::LazyLock;
 

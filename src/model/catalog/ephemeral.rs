@@ -307,7 +307,6 @@ impl EphemeralState {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -69,7 +69,6 @@ fn breadth_first<'a, 'n, T: 'n>(
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::clock::UnixMillis;

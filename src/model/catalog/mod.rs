@@ -17,7 +17,7 @@ pub mod rejection;
 pub mod resource;
 mod resources;
 #[cfg(any(test, feature = "testing"))]
-#[allow(clippy::unwrap_used)]
+#[allow(clippy::unwrap_used, reason = "test support")]
 pub mod testing;
 pub mod tombstones;
 pub mod view;

@@ -52,7 +52,6 @@ impl Deleted {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::catalog::Kind;

@@ -91,7 +91,6 @@ fn is_ignored(letter: char) -> bool {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -206,7 +206,6 @@ impl fmt::Debug for VirtualPath {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -10,7 +10,8 @@ pub mod name;
 mod revocation;
 mod signature;
 #[cfg(any(test, feature = "testing"))]
-#[allow(clippy::unwrap_used, missing_docs)]
+#[allow(missing_docs)]
+#[allow(clippy::unwrap_used, reason = "test support")]
 pub mod testing;
 
 pub use certificate::{Certificate, Facts, KeyKind, X509ParseError};
@@ -42,5 +43,4 @@ pub fn parse_fingerprint(text: &str) -> Option<[u8; 32]> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;

@@ -54,7 +54,6 @@ async fn whole(socket: &mut (impl AsyncRead + Unpin)) -> Result<Option<(Claim, V
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::time::Duration;
 

@@ -15,7 +15,6 @@ use std::sync::Arc;
 use argosy_model::x509::{Certificate, RevocationList};
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;
 
 pub use config::{Built, Ingredients};

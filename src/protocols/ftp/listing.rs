@@ -276,7 +276,6 @@ fn pattern(path: &VirtualPath) -> Option<GlobMatcher> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use argosy_model::clock::UnixMillis;
 

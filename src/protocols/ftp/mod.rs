@@ -81,5 +81,4 @@ impl Serve for FtpService {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;

@@ -55,7 +55,6 @@ pub fn sentence(text: &str) -> String {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use argosy_model::catalog::Operation;
     use argosy_session::CloseReason;

@@ -235,7 +235,6 @@ fn hash_command(name: &'static str, hash: Hash, words: impl Iterator<Item = Word
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

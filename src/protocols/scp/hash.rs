@@ -145,7 +145,6 @@ fn line(command: &Command, hash: &[u8], name: &[u8]) -> Vec<u8> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

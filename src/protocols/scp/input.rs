@@ -138,7 +138,6 @@ impl<'a, C: Channel> Input<'a, C> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::collections::VecDeque;
     use std::sync::Arc;

@@ -146,7 +146,6 @@ fn in_double(rest: &mut impl Iterator<Item = u8>, word: &mut Word) -> Result<(),
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use proptest::prelude::*;
 

@@ -211,7 +211,6 @@ impl Sink {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use argosy_model::clock::UnixMillis;
     use proptest::prelude::*;

@@ -52,7 +52,6 @@ pub fn line(program: &str, name: &[u8], text: &str) -> Vec<u8> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use argosy_model::catalog::Operation;
     use argosy_session::CloseReason;

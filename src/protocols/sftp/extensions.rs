@@ -198,7 +198,6 @@ async fn md5_hash(
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

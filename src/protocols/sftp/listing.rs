@@ -103,7 +103,6 @@ pub fn bare_name(name: Bytes) -> NameEntry {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::sftp::wire;

@@ -411,5 +411,4 @@ impl<O: Outlet> Worker<O> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;

@@ -287,7 +287,6 @@ fn statvfs(id: u32, space: &Space) -> Reply {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -192,7 +192,6 @@ impl Footprint {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::Footprint::*;
     use super::*;

@@ -36,7 +36,6 @@ pub fn of(error: &VfsError) -> (Status, String) {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use argosy_model::catalog::Operation;
     use argosy_session::CloseReason;

@@ -66,7 +66,6 @@ impl Offer {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use argosy_model::catalog::SshPolicy;
     use russh::keys::{EcdsaCurve, HashAlg};

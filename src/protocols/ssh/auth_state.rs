@@ -132,7 +132,6 @@ impl Login {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use argosy_model::ids::Name;
     use argosy_session::Credential;

@@ -243,5 +243,4 @@ fn config(settings: &Service) -> Config {
 const PROTOCOL: &str = "sftp";
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;

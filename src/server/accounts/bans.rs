@@ -323,7 +323,6 @@ pub fn report_metrics(samples: &mut Samples, view: &View, now: UnixMillis) {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use argosy_admin::peers::EnforcementReport;
     use argosy_net::limits::REFUSALS_RECORDED_PER_SECOND;

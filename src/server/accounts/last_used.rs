@@ -81,7 +81,6 @@ async fn propose(cluster: &Cluster<Catalog>, command: Command, report_max: Durat
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -240,7 +240,6 @@ pub async fn forget_ended(cluster: Cluster<Catalog>, clock: Clock, node: String,
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use futures_util::FutureExt;
 

@@ -114,7 +114,6 @@ impl ChangeOwnAccount for OwnChanges {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::sync::Arc;
     use std::time::Duration;

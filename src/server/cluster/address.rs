@@ -16,7 +16,6 @@ pub fn unknown(configured: SocketAddr, status: &ClusterStatus) -> Option<String>
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::server::cluster::cluster_events::tests::status;

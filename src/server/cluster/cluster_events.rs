@@ -112,7 +112,6 @@ impl Seen {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 pub(in crate::server) mod tests {
     use std::time::Duration;
 

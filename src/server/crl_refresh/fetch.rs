@@ -187,7 +187,6 @@ impl ServerCertVerifier for AnyServer {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use rustls::SupportedProtocolVersion;
     use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};

@@ -193,7 +193,6 @@ fn with_list(
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use argosy_model::x509::Certificate;
     use rcgen::{

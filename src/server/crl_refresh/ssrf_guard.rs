@@ -106,7 +106,6 @@ fn holds_v6((network, bits): (Ipv6Addr, u32), address: Ipv6Addr) -> bool {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

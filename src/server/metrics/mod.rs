@@ -169,5 +169,4 @@ pub fn storages<'a>(
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;

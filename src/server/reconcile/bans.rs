@@ -105,7 +105,6 @@ fn holds(ban: &Ban, now: UnixMillis) -> bool {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::sync::Arc;
 

@@ -150,7 +150,6 @@ fn items(view: &View) -> BTreeSet<Item> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::sync::Arc;
 

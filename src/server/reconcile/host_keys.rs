@@ -120,7 +120,6 @@ impl HostKeys {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use argosy_model::catalog::testing::object;
     use argosy_model::clock::UnixMillis;

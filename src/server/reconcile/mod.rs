@@ -114,5 +114,4 @@ fn publish(enforced: &watch::Sender<Enforced>, tried: &Enforced, judged: u64) {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;

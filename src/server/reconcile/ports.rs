@@ -302,7 +302,6 @@ fn drain_time(view: &View, name: &Name) -> Duration {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
 
     use argosy_model::catalog::{Object, Service};

@@ -100,7 +100,6 @@ impl Walker<'_> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use argosy_model::ids::SessionId;
     use argosy_session::{Registry, testing};

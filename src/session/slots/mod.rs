@@ -299,5 +299,4 @@ impl Registry {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;

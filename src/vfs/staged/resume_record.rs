@@ -357,7 +357,6 @@ pub(crate) fn changed(folder: &OwnedFd, id: u128, record: &OwnedFd) -> Result<Un
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use argosy_model::clock::Clock;
 

@@ -289,7 +289,6 @@ pub async fn unlock(asked: &RequestContext<'_>) -> Result<Response, Refusal> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -329,7 +329,6 @@ async fn release(locks: &dyn Locks, lock: &Lock) {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

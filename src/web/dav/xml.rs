@@ -369,7 +369,6 @@ fn element(reader: &NsReader<&[u8]>, start: &BytesStart<'_>, left: &mut usize) -
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -243,7 +243,6 @@ fn streamed(listing: Listing, live: Arc<SessionGuard>, folder: VirtualPath) -> R
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use argosy_model::clock::UnixMillis;
     use argosy_vfs::FileType;

@@ -371,7 +371,6 @@ fn number(text: &str) -> (&str, &str) {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use argosy_model::clock::UnixMillis;
 

@@ -131,7 +131,6 @@ pub fn sweep(folder: &Path) {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

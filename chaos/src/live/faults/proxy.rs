@@ -222,7 +222,6 @@ fn inode(table: &str, local: SocketAddrV4, remote: SocketAddrV4) -> Option<u64> 
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use std::time::Instant;

@@ -210,7 +210,6 @@ fn is_held(id: u32) -> bool {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::os::unix::fs::FileExt;
     use std::sync::mpsc;

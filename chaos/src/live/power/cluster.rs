@@ -204,7 +204,6 @@ fn public_key(key: &Path) -> Result<String, HarnessError> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -276,7 +276,6 @@ fn survivors<'a>(loss: Loss, writes: &[(u64, &'a [u8])], dice: &mut Dice) -> Vec
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

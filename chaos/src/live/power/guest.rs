@@ -173,7 +173,6 @@ fn stripped(program: &Path, folder: &Path) -> Result<Vec<u8>, HarnessError> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -205,7 +205,6 @@ fn negotiate<S: Read + Write>(stream: &mut S, bytes: u64) -> Result<bool> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::os::unix::net::UnixStream;
 

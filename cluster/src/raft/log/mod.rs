@@ -454,5 +454,4 @@ fn end_of_purge(log: &RaftLog<Wal>, upto: LogIdV1, needed_after: Option<u64>) ->
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;

@@ -441,7 +441,6 @@ pub(in crate::raft) fn snapshot_of(head: &StateHeadV1, data: SnapshotData) -> io
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::time::Duration;
 

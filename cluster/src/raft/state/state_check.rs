@@ -144,7 +144,6 @@ fn wrong_alone(me: NodeId, voters: &BTreeSet<NodeId>, reports: &BTreeMap<NodeId,
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

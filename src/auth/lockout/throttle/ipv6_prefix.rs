@@ -63,7 +63,6 @@ pub(super) fn span_seconds(settings: &Settings) -> u32 {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use argosy_model::units::TimeSpan;
 

@@ -370,5 +370,4 @@ fn claim(view: &View, claimed: &str, from: IpAddr) -> Whose {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;

@@ -366,5 +366,4 @@ pub fn decode_record(bytes: &[u8]) -> Result<Record, CodecError> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;

@@ -113,7 +113,6 @@ impl OwnCredential {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

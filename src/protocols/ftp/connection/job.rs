@@ -176,7 +176,6 @@ impl Job {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use argosy_model::units::{ByteSize, TimeSpan};
 

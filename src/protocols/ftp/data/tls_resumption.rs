@@ -144,7 +144,6 @@ impl StoresServerSessions for Own<dyn StoresServerSessions> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

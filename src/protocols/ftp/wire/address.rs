@@ -93,7 +93,6 @@ fn number<T: std::str::FromStr>(text: &str) -> Option<T> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

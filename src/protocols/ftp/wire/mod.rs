@@ -116,5 +116,4 @@ fn without_telnet(mut line: &[u8]) -> Vec<u8> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;

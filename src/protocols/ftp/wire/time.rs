@@ -44,7 +44,6 @@ pub fn show(at: UnixMillis) -> String {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

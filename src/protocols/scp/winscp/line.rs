@@ -215,7 +215,6 @@ fn change(name: &str, words: &[Word]) -> Result<Change, Refused> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use proptest::prelude::*;
 

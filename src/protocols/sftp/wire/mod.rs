@@ -773,5 +773,4 @@ pub fn concatenated<'a>(strings: impl Iterator<Item = &'a [u8]>) -> Bytes {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;

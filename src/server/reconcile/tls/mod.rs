@@ -211,5 +211,4 @@ fn speaks_tls(service: &Service) -> bool {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;

@@ -70,7 +70,6 @@ pub fn answer(path: &str) -> Option<Response> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

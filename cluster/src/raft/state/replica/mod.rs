@@ -310,5 +310,4 @@ pub fn on_disk<M: StateMachine>(key: &[u8]) -> bool {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;

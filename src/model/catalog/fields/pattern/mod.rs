@@ -235,7 +235,6 @@ impl std::fmt::Debug for Pattern {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

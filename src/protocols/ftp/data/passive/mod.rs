@@ -296,5 +296,4 @@ async fn accept(home: Arc<Passive>, listener: TcpListener, address: SocketAddr) 
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;

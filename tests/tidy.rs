@@ -1,0 +1,247 @@
+//! Repository rules that neither the compiler nor clippy can enforce.
+
+use std::path::PathBuf;
+
+use crate::cluster::secrets::finds;
+use crate::support::repository;
+
+/// A file of the repository.
+struct Source {
+    /// Relative to the repository root.
+    path: String,
+    text: String,
+}
+
+impl Source {
+    /// Returns the lines that are compiled into the product, without comments.
+    fn product_lines(&self) -> Vec<&str> {
+        let name = self.path.rsplit('/').next().unwrap();
+        if self.is_test() || name == "testing.rs" || self.path.starts_with("cluster/src/sim/") {
+            return Vec::new();
+        }
+        let lines: Vec<_> = self.text.lines().collect();
+        let inline_tests = lines
+            .iter()
+            .position(|line| ["mod tests {", "pub mod testing {"].contains(line));
+        let product = &lines[..inline_tests.unwrap_or(lines.len())];
+        product
+            .iter()
+            .map(|line| line.split("//").next().unwrap().trim())
+            .collect()
+    }
+
+    fn is_test(&self) -> bool {
+        self.path.contains("/tests/") || self.path.ends_with("/tests.rs")
+    }
+}
+
+/// Returns all files below `folders` whose names have one of the `endings`.
+fn sources(folders: &[&str], endings: &[&str]) -> Vec<Source> {
+    let mut found = Vec::new();
+    let mut pending: Vec<PathBuf> = folders.iter().map(|folder| repository().join(folder)).collect();
+    while let Some(path) = pending.pop() {
+        let name = path.file_name().unwrap().to_string_lossy().into_owned();
+        if path.is_dir() {
+            if !["target", ".git", "__pycache__"].contains(&name.as_str()) {
+                pending.extend(std::fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path()));
+            }
+        } else if endings.iter().any(|ending| name.ends_with(ending)) {
+            let text = std::fs::read_to_string(&path).unwrap_or_default();
+            let path = path.strip_prefix(repository()).unwrap().to_string_lossy().into_owned();
+            found.push(Source { path, text });
+        }
+    }
+    found.sort_by(|a, b| a.path.cmp(&b.path));
+    assert!(!found.is_empty(), "no files below {folders:?}");
+    found
+}
+
+#[track_caller]
+fn assert_none(violations: &[String], rule: &str) {
+    assert!(violations.is_empty(), "{rule}:\n  {}", violations.join("\n  "));
+}
+
+fn is_identifier(character: char) -> bool {
+    character.is_alphanumeric() || character == '_'
+}
+
+/// Folders, the paths that their code must not use, and the reason. Crate boundaries enforce the other layering rules.
+const FORBIDDEN: &[(&[&str], &[&str], &str)] = &[
+    (
+        &["src/model/catalog"],
+        &["std::fs", "tokio::", "SystemTime", "std::net::Tcp", "HashMap", "rand"],
+        "the state machine is deterministic and performs no I/O",
+    ),
+    (
+        &["src/model/access"],
+        &["std::fs", "tokio::", "SystemTime"],
+        "permission checks perform no I/O",
+    ),
+    (
+        &["src/service", "src/protocols", "src/web"],
+        &[
+            "std::fs",
+            "tokio::fs",
+            "rustix::fs",
+            "argosy_model::access",
+            "catalog::Command",
+        ],
+        "protocols reach files only through the VFS and do not change the catalog",
+    ),
+    (
+        &["src/protocols/ftp"],
+        &["crate::ssh", "crate::sftp", "crate::scp"],
+        "protocols are independent",
+    ),
+    (
+        &["src/protocols/sftp"],
+        &["crate::ssh", "crate::ftp", "crate::scp"],
+        "protocols are independent",
+    ),
+    (
+        &["src/protocols/scp"],
+        &["crate::ssh", "crate::ftp", "crate::sftp"],
+        "protocols are independent",
+    ),
+    (&["src/protocols/ssh"], &["crate::ftp"], "protocols are independent"),
+];
+
+#[test]
+fn modules_do_not_use_forbidden_paths() {
+    let mut violations = Vec::new();
+    for (folders, paths, reason) in FORBIDDEN {
+        for source in sources(folders, &[".rs"]) {
+            let code = source.product_lines().join("\n");
+            let is_used = |path: &&&str| {
+                code.match_indices(**path)
+                    .any(|(at, _)| !code[..at].ends_with(is_identifier))
+            };
+            let used = paths.iter().filter(is_used);
+            violations.extend(used.map(|path| format!("{}: `{path}` ({reason})", source.path)));
+        }
+    }
+    assert_none(&violations, "forbidden paths");
+}
+
+#[test]
+fn injected_bugs_are_behind_their_feature() {
+    let gate = "#[cfg(feature = \"injected-bugs\")]";
+    // In the cluster crate, these are constants without the feature. Elsewhere the module does not exist without it.
+    let constants = [
+        "use crate::injected_bugs::{self, Bug};",
+        "injected_bugs::is(",
+        "injected_bugs::is_each(",
+    ];
+    let mut violations = Vec::new();
+    for source in sources(&["cluster/src"], &[".rs"]) {
+        let lines = source.product_lines();
+        for (at, line) in lines.iter().enumerate() {
+            let is_allowed = source.path.ends_with("/injected_bugs.rs")
+                || constants.iter().any(|constant| line.contains(constant))
+                || lines[at.saturating_sub(3)..at].contains(&gate);
+            if line.contains("injected_bugs::") && !is_allowed {
+                violations.push(format!("{}:{}: `{line}`", source.path, at + 1));
+            }
+        }
+    }
+    assert_none(&violations, "injected bugs must be compiled only for the chaos harness");
+}
+
+#[test]
+fn the_program_under_test_has_no_injected_bugs() {
+    let program = std::fs::read(env!("CARGO_BIN_EXE_argosy")).unwrap();
+    let contains = |text: &str| finds(text.as_bytes()).is_match(&program);
+    assert!(contains("publishing the upload"), "the search must find a known string");
+    assert!(!contains("ARGOSY_INJECTED_BUG"));
+}
+
+#[test]
+fn files_start_with_a_summary() {
+    let mut violations = Vec::new();
+    for source in sources(&["src", "cluster", "chaos", "tests"], &[".rs", ".py"]) {
+        let opening = if source.path.ends_with(".rs") { "//! " } else { "\"\"\"" };
+        let is_exempt =
+            source.text.starts_with("#!/") || source.is_test() || source.path.starts_with("cluster/src/sim/");
+        if !is_exempt && !source.text.starts_with(opening) {
+            violations.push(source.path);
+        }
+    }
+    assert_none(&violations, "files without a summary in their first line");
+}
+
+#[test]
+fn names_are_specific() {
+    let vague = [
+        "manager", "helper", "helpers", "util", "utils", "common", "misc", "info",
+    ];
+    let mut violations = Vec::new();
+    for source in sources(&["src", "cluster", "chaos", "tests"], &[".rs", ".py"]) {
+        let stem = source.path.rsplit(['/', '.']).nth(1).unwrap();
+        if vague.contains(&stem) {
+            violations.push(source.path.clone());
+        }
+        for line in source.text.lines() {
+            let mut tokens = line.split_whitespace().skip_while(|token| token.starts_with("pub"));
+            if let (Some("struct" | "enum" | "trait" | "mod" | "fn"), Some(rest)) = (tokens.next(), tokens.next()) {
+                let name = rest.split(|character| !is_identifier(character)).next().unwrap();
+                if snake_case(name).split('_').any(|word| vague.contains(&word)) {
+                    violations.push(format!("{}: `{name}`", source.path));
+                }
+            }
+        }
+    }
+    assert_none(&violations, "vague names");
+}
+
+fn snake_case(name: &str) -> String {
+    let mut converted = String::new();
+    for character in name.chars() {
+        if character.is_uppercase() {
+            converted.push('_');
+        }
+        converted.extend(character.to_lowercase());
+    }
+    converted
+}
+
+#[test]
+fn the_repository_describes_only_the_product() {
+    let words = [
+        concat!("cla", "ude"),
+        concat!("anthr", "opic"),
+        concat!("chat", "gpt"),
+        concat!("co", "pilot"),
+        concat!("sub", "agent"),
+        concat!("/wo", "rk/"),
+        concat!("issue", " #"),
+        concat!("issues", "/"),
+        concat!("issue", " 2"),
+        concat!("TO", "DO"),
+        concat!("FIX", "ME"),
+    ];
+    let endings = [
+        ".rs", ".py", ".md", ".toml", ".sh", ".yml", ".yaml", "run", "sftp", "enforced",
+    ];
+    let roots = [
+        "src",
+        "cluster",
+        "chaos",
+        "tests",
+        "docs",
+        "ansible",
+        ".ci",
+        "README.md",
+        "CONTRIBUTING.md",
+        "Cargo.toml",
+    ];
+    let mut violations = Vec::new();
+    for source in sources(&roots, &endings) {
+        for (number, line) in source.text.lines().enumerate() {
+            let found = words
+                .iter()
+                .filter(|word| line.contains(*word) || line.to_lowercase().contains(*word));
+            violations.extend(found.map(|word| format!("{}:{}: `{word}`", source.path, number + 1)));
+        }
+    }
+    assert_none(&violations, "forbidden words");
+}
