@@ -271,6 +271,7 @@ fn lftp(service: &Service<'_>, kind: &str, at: &str, account: &Account, commands
 }
 
 #[test]
+#[ignore = "full: slow client test"]
 fn lftp_mirrors_trees_both_ways_with_tls_and_without_on_every_node() {
     let shared = shared();
     let cluster = &*shared;
@@ -392,6 +393,7 @@ fn pythons_ftplib_finds_what_it_asks_for_and_resumes_tls_sessions_on_every_node(
 }
 
 #[test]
+#[ignore = "full: slow client test"]
 fn rclone_copies_and_checks_a_tree_with_tls_and_without_on_every_node() {
     let shared = shared();
     let cluster = &*shared;

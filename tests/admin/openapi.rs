@@ -28,6 +28,7 @@ fn schemathesis(cluster: &Cluster, rules: &str, url: &str, document: &str) -> Co
 }
 
 #[test]
+#[ignore = "full: fuzzes the API with schemathesis"]
 fn the_admin_api_keeps_what_its_document_says() {
     let _among = among_others();
     let cluster = Cluster::start(1);
@@ -48,6 +49,7 @@ fn the_admin_api_keeps_what_its_document_says() {
 }
 
 #[test]
+#[ignore = "full: fuzzes the API with schemathesis"]
 fn the_file_api_keeps_what_its_document_says() {
     let _among = among_others();
     let cluster = Cluster::start(1);

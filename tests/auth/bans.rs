@@ -45,6 +45,7 @@ fn guess(cluster: &Cluster, login: &Login, at: usize) -> bool {
 }
 
 #[test]
+#[ignore = "full: many failed logins"]
 fn an_attack_over_three_nodes_is_counted_as_one_and_its_ban_is_everywhere() {
     let cluster = cluster();
     let account = Account::create(&cluster);
@@ -90,6 +91,7 @@ fn an_attack_over_three_nodes_is_counted_as_one_and_its_ban_is_everywhere() {
 }
 
 #[test]
+#[ignore = "full: many failed logins"]
 fn an_account_guessed_at_from_many_addresses_takes_no_password_on_any_node_but_still_its_key() {
     const GUESSES: usize = 6;
     let cluster = Cluster::start(3);

@@ -22,6 +22,7 @@ fn written(folder: &Path, files: &[(&str, &[u8])]) -> Vec<std::path::PathBuf> {
 }
 
 #[test]
+#[ignore = "full: slow browser test"]
 fn uploads_by_button_are_paused_gone_on_with_and_tried_again() {
     let shared = shared();
     let mut scene = Scene::new(&shared, "https", 0);
@@ -93,6 +94,7 @@ fn uploads_by_button_are_paused_gone_on_with_and_tried_again() {
 }
 
 #[test]
+#[ignore = "full: slow browser test"]
 fn an_upload_that_was_cancelled_is_not_kept_on_the_server() {
     let shared = shared();
     let mut scene = Scene::new(&shared, "https", 0);
@@ -149,6 +151,7 @@ fn answer(browser: &mut Browser, button: &str) {
 }
 
 #[test]
+#[ignore = "full: slow browser test"]
 fn whoever_uploads_over_a_name_is_asked_what_to_do() {
     let shared = shared();
     let mut scene = Scene::new(&shared, "https", 0);
@@ -199,6 +202,7 @@ fn whoever_uploads_over_a_name_is_asked_what_to_do() {
 }
 
 #[test]
+#[ignore = "full: slow browser test"]
 fn of_two_files_with_one_name_that_are_picked_together_both_can_be_kept() {
     let shared = shared();
     let mut scene = Scene::new(&shared, "https", 0);
@@ -226,6 +230,7 @@ fn of_two_files_with_one_name_that_are_picked_together_both_can_be_kept() {
 }
 
 #[test]
+#[ignore = "full: slow browser test"]
 fn a_name_that_somebody_takes_while_a_large_file_is_on_its_way_is_asked_about_after_a_break_too() {
     let shared = shared();
     let mut scene = Scene::new(&shared, "https", 0);
@@ -264,6 +269,7 @@ fn box_of(path: &str) -> String {
 }
 
 #[test]
+#[ignore = "full: slow browser test"]
 fn files_are_found_sorted_selected_moved_copied_and_downloaded() {
     let shared = shared();
     let mut scene = Scene::new(&shared, "https", 0);
@@ -364,6 +370,7 @@ fn files_are_found_sorted_selected_moved_copied_and_downloaded() {
 }
 
 #[test]
+#[ignore = "full: slow browser test"]
 fn a_person_without_a_mouse_walks_through_the_rows_and_selects() {
     let shared = shared();
     let mut scene = Scene::new(&shared, "https", 0);
@@ -394,6 +401,7 @@ fn a_person_without_a_mouse_walks_through_the_rows_and_selects() {
 }
 
 #[test]
+#[ignore = "full: slow browser test"]
 fn who_cancels_a_deletion_in_the_middle_keeps_the_rest() {
     let shared = shared();
     let mut scene = Scene::new(&shared, "https", 0);
@@ -416,6 +424,7 @@ fn who_cancels_a_deletion_in_the_middle_keeps_the_rest() {
 }
 
 #[test]
+#[ignore = "full: slow browser test"]
 fn who_is_on_the_way_to_another_folder_when_an_upload_ends_comes_there() {
     let shared = shared();
     let mut scene = Scene::new(&shared, "https", 0);
@@ -438,6 +447,7 @@ fn who_is_on_the_way_to_another_folder_when_an_upload_ends_comes_there() {
 }
 
 #[test]
+#[ignore = "full: slow browser test"]
 fn what_failed_to_be_uploaded_is_still_shown_when_its_folder_is_gone_or_the_server_in_trouble() {
     let shared = shared();
     let mut scene = Scene::new(&shared, "https", 0);
@@ -465,6 +475,7 @@ fn what_failed_to_be_uploaded_is_still_shown_when_its_folder_is_gone_or_the_serv
 }
 
 #[test]
+#[ignore = "full: slow browser test"]
 fn a_folder_of_more_than_fifty_thousand_says_that_it_is_not_sorted_and_is_searched_all_the_same() {
     let shared = shared();
     let mut scene = Scene::new(&shared, "https", 0);

@@ -7,6 +7,7 @@ use crate::support::browser::Browser;
 use crate::support::{eventually, process, shared};
 
 #[test]
+#[ignore = "full: slow browser test"]
 fn a_person_picks_rows_and_gets_them_as_one_archive() {
     let shared = shared();
     let mut scene = Scene::new(&shared, "https", 0);

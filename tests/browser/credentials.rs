@@ -8,6 +8,7 @@ use crate::support::{account, eventually, limits, shared};
 use crate::web::file_api::told;
 
 #[test]
+#[ignore = "full: slow browser test"]
 fn a_person_adds_a_key_makes_a_token_and_deletes_it() {
     let shared = shared();
     let mut scene = Scene::new(&shared, "https", 0);

@@ -40,6 +40,7 @@ fn search(browser: &mut Browser, text: &str, rows: usize) {
 }
 
 #[test]
+#[ignore = "full: slow browser test"]
 fn a_person_without_a_mouse_signs_in_uploads_renames_searches_moves_and_deletes() {
     let shared = shared();
     let mut scene = Scene::new(&shared, "https", 0);
@@ -116,6 +117,7 @@ fn a_person_without_a_mouse_signs_in_uploads_renames_searches_moves_and_deletes(
 }
 
 #[test]
+#[ignore = "full: slow browser test"]
 fn who_skips_to_the_content_is_there_and_the_page_stays_as_it_was() {
     let shared = shared();
     let mut scene = Scene::new(&shared, "https", 0);
@@ -142,6 +144,7 @@ fn who_skips_to_the_content_is_there_and_the_page_stays_as_it_was() {
 }
 
 #[test]
+#[ignore = "full: slow browser test"]
 fn who_looks_at_files_without_a_mouse_keeps_the_keys_and_a_place_to_come_back_to() {
     let shared = shared();
     let mut scene = Scene::new(&shared, "https", 0);

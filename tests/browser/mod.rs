@@ -152,6 +152,7 @@ fn a_person_uploads_a_folder_mends_a_name_and_deletes() {
 }
 
 #[test]
+#[ignore = "full: slow browser test"]
 fn an_upload_goes_on_through_another_node_when_its_own_cannot_be_reached() {
     let shared = shared();
     let mut scene = Scene::new(&shared, "http", 0);
@@ -173,6 +174,7 @@ fn an_upload_goes_on_through_another_node_when_its_own_cannot_be_reached() {
 }
 
 #[test]
+#[ignore = "full: slow browser test"]
 fn an_upload_ends_whole_on_another_node_when_the_one_that_takes_it_is_killed() {
     let _among = among_others();
     let cluster = Cluster::start(3);

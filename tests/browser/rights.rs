@@ -10,6 +10,7 @@ const OFFERED: &str = "[...document.querySelectorAll('main button[data-do]')].fi
                        .map((one) => one.disabled ? `(${one.dataset.do})` : one.dataset.do).join(' ')";
 
 #[test]
+#[ignore = "full: slow browser test"]
 fn a_person_is_offered_what_the_account_may_do_and_nothing_else() {
     let shared = shared();
     let mut scene = Scene::new(&shared, "https", 0);

@@ -27,6 +27,7 @@ fn until_said(browser: &mut Browser, text: &str) {
 }
 
 #[test]
+#[ignore = "full: slow browser test"]
 fn who_sees_no_page_is_told_what_was_done_and_what_is_asked() {
     let shared = shared();
     let mut scene = Scene::new(&shared, "https", 0);
@@ -86,6 +87,7 @@ fn who_sees_no_page_is_told_what_was_done_and_what_is_asked() {
 }
 
 #[test]
+#[ignore = "full: slow browser test"]
 fn pages_that_say_no_and_the_one_for_a_new_password_keep_nobody_out() {
     let shared = shared();
     let mut scene = Scene::new(&shared, "https", 0);

@@ -217,6 +217,7 @@ fn what_the_demo_says_to_try_works_as_printed_and_ctrl_c_leaves_nothing_of_it() 
 }
 
 #[test]
+#[ignore = "full: starts the demo repeatedly"]
 fn a_demo_that_was_killed_while_it_was_made_goes_on_at_its_next_start() {
     let place = folder();
     let dir = place.path().join("demo");

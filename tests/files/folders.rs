@@ -42,6 +42,7 @@ fn a_folder_with_many_entries_is_listed_whole_and_piece_by_piece() {
 }
 
 #[test]
+#[ignore = "full: lists very large folders"]
 fn a_folder_three_times_as_large_takes_no_more_memory() {
     // After others have used the cluster, so not in `alone`: a young node grows by itself.
     let shared = shared();

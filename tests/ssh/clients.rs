@@ -280,6 +280,7 @@ fn paramiko_does_all_that_it_can_on_every_node() {
 }
 
 #[test]
+#[ignore = "full: slow client test"]
 fn asyncssh_does_all_that_it_can_on_every_node() {
     let shared = shared();
     let account = Account::create(&shared);

@@ -32,6 +32,7 @@ fn rclone_configuration(login: &Login, folder: &Path) -> String {
 }
 
 #[test]
+#[ignore = "full: slow client test"]
 fn rclone_copies_checks_and_syncs_both_ways_on_every_node() {
     let shared = shared();
     let (account, local, logins) = prepared(&shared, "rclone");
@@ -94,6 +95,7 @@ fn command_with(mut command: std::process::Command, words: &[&str]) -> std::proc
 }
 
 #[test]
+#[ignore = "full: slow client test"]
 fn lftp_mirrors_both_ways_and_resumes_on_every_node() {
     let shared = shared();
     let (account, local, logins) = prepared(&shared, "lftp");
@@ -171,6 +173,7 @@ pub fn for_putty(cluster: &Cluster, account: &Account, folder: &Path) -> (PathBu
 }
 
 #[test]
+#[ignore = "full: slow client test"]
 fn psftp_and_pscp_carry_trees_both_ways_on_every_node() {
     let shared = shared();
     let (account, local, logins) = prepared(&shared, "putty");

@@ -12,6 +12,7 @@ use crate::support::{Account, Login, process, shared};
 use crate::tls::live_changes::{addresses, renew, service};
 
 #[test]
+#[ignore = "full: replaces a certificate 100 times"]
 fn a_hundred_new_certificates_disturb_no_transfer_and_the_next_handshake_on_every_node_shows_the_newest() {
     const CHANGES: usize = 100;
     let shared = shared();
