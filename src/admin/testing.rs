@@ -347,7 +347,16 @@ pub struct Answer {
 impl Node {
     /// node-1 of a cluster of two; node-2 does not answer.
     pub fn new() -> Self {
-        let cluster = FakeCluster::new();
+        Self::on(FakeCluster::new())
+    }
+
+    /// Returns a new node with the same catalog, which remembers none of the changes made so far.
+    #[must_use]
+    pub fn restarted(self) -> Self {
+        Self::on(self.cluster)
+    }
+
+    fn on(cluster: Arc<FakeCluster>) -> Self {
         let registry = Arc::new(Registry::default());
         let clock = Clock::fixed(UnixMillis(1_800_000_000_000));
         let report = EnforcementReport {

@@ -319,7 +319,7 @@ impl Authenticator {
         let (judge, claimed, service) = (self.clone(), claimed.to_owned(), service.clone());
         let judging = tokio::spawn(async move { judge.judge_password(&claimed, password, &service, from).await });
         let judged = judging.await;
-        judged.unwrap_or_else(|_| Err(AuthError::VerificationFailed))
+        judged.unwrap_or(Err(AuthError::VerificationFailed))
     }
 
     /// Looks at a password that has waited for its turn, and counts what comes of it.

@@ -128,7 +128,7 @@ impl Counters {
     }
 
     /// Returns the current values.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub fn counts(&self) -> Counts {
         let pairs = |counters: &CounterVec<2>| counters.values().into_iter().map(|(key, n)| (key.into(), n)).collect();
         Counts {
@@ -146,7 +146,7 @@ impl Counters {
 }
 
 /// A snapshot of a [`Counters`] for tests.
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 #[derive(Debug)]
 pub struct Counts {
     /// Logins by method and result.

@@ -20,6 +20,7 @@ use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
 use super::enforced::{self, Awaited};
+use crate::dto;
 use crate::problem::{Problem, ProblemKind};
 use crate::request::etag;
 use crate::security::authn::{Caller, SERVICE_NAME};
@@ -39,7 +40,7 @@ pub struct RequestFingerprint {
 impl RequestFingerprint {
     /// The request `id` of `caller`; `parts` are method, path, preconditions and body.
     ///
-    /// The hash is replicated, so that of a body that may hold a password is a slow one, as the password's own:
+    /// The hash is replicated, so that of a body that may hold a password or another secret is a slow one, as the password's own:
     /// a fast one could be guessed at.
     pub async fn new(api: &AdminApi, id: RequestId, caller: &Caller, parts: &[&[u8]]) -> Result<Self, Problem> {
         let mut text = Zeroizing::new(format!("{:?}", caller.actor).into_bytes());
@@ -50,7 +51,8 @@ impl RequestFingerprint {
         }
         let holds = |word: &[u8]| text.windows(word.len()).any(|window| window == word);
         // A field's name can hide behind JSON's escapes.
-        if !holds(b"password") && !holds(b"\\u") {
+        let names_secret = dto::secret_field_names().iter().any(|name| holds(name.as_bytes()));
+        if !holds(b"password") && !names_secret && !holds(b"\\u") {
             let body_hash = crypto::sha256(&text);
             return Ok(Self {
                 id,

@@ -11,6 +11,7 @@ mod secrets;
 mod validate;
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use schemars::JsonSchema;
@@ -23,7 +24,7 @@ pub use self::kinds::authority::{CrlError, check_crl};
 use argosy_model::catalog::{FieldError, Kind, Object, ObjectKey, Registered, Secret, Spec, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
-use argosy_model::schema::{omit_defaults, properties, retain};
+use argosy_model::schema::{for_each_node, omit_defaults, properties, retain};
 
 use super::cluster_handle::ClusterPort;
 use super::limits;
@@ -194,6 +195,9 @@ impl Export {
 /// A list filter that the schema cannot express: its name, the values that it accepts, and the test.
 type CustomFilter<T> = (&'static str, Takes, fn(&T, &str) -> bool);
 
+/// The name of a credential and, if it is set, bytes that change when it does.
+type Credential<'a> = (&'static str, Option<&'a [u8]>);
+
 /// Hand-written parts of a kind's API. A field of `Input` or `Output` replaces the resource's field of that name.
 trait Extension: Registered {
     /// Additional fields of a request.
@@ -215,7 +219,7 @@ trait Extension: Registered {
     fn export(&self, _export: &mut Export) {}
 
     /// Names the credentials, each with bytes that change when it does. `None` means the [`Secret`] fields.
-    fn credentials(&self) -> Option<Vec<(&'static str, Option<&[u8]>)>> {
+    fn credentials(&self) -> Option<Vec<Credential<'_>>> {
         None
     }
 }
@@ -224,10 +228,13 @@ trait Extension: Registered {
 #[derive(Serialize, serde::Deserialize, JsonSchema)]
 struct NoFields {}
 
+/// Tests a spec against the value of a filter.
+type FilterTest = Box<dyn Fn(&Spec, &str) -> bool + Send + Sync>;
+
 struct Filter {
     name: &'static str,
     takes: Takes,
-    test: Box<dyn Fn(&Spec, &str) -> bool + Send + Sync>,
+    test: FilterTest,
 }
 
 /// The credentials of a spec by name, each with bytes that change when it does.
@@ -353,6 +360,21 @@ pub fn input_schema(kind: Kind) -> &'static Value {
 /// Returns the simplified schema of a spec in a response.
 pub fn output_schema(kind: Kind) -> &'static Value {
     &api(kind).output
+}
+
+/// Returns the name of every [`Secret`] field of any kind, in JSON quotes.
+pub fn secret_field_names() -> &'static BTreeSet<String> {
+    static NAMES: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
+        let mut names = BTreeSet::new();
+        for kind in Kind::ALL {
+            for_each_node(&mut kind.schema().clone(), &mut |node| {
+                let secret = properties(node).filter(|(_, field)| secrets::has_any(field));
+                names.extend(secret.map(|(name, _)| format!("\"{name}\"")));
+            });
+        }
+        names
+    });
+    &NAMES
 }
 
 /// Returns whether a spec of this kind can be parsed with [`ParseContext::quick`].

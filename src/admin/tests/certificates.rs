@@ -66,7 +66,7 @@ async fn an_export_tells_that_keys_are_left_out_and_is_applied_once_they_were_br
     }
     let document = export(&node, true).await;
     let refused = post(&other, "apply", &document).await;
-    problem(&refused, 422, "invalid", "an export never holds one");
+    problem(&refused, 422, "invalid", "an export never contains one");
     assert!(
         refused.text.contains("argosy certificate import main"),
         "{}",
@@ -127,8 +127,12 @@ async fn a_certificate_that_is_wrong_is_refused_with_its_field_and_changes_nothi
             "spec.chain",
             "does not belong to the key",
         ),
-        (json!({ "chain": one["chain"] }), "spec.chain", "stands alone"),
-        (json!({ "private": one["private"] }), "spec.private", "stands alone"),
+        (json!({ "chain": one["chain"] }), "spec.chain", "has no key here"),
+        (
+            json!({ "private": one["private"] }),
+            "spec.private",
+            "needs its certificates",
+        ),
         (
             json!({ "chain": one["chain"], "private": weak }),
             "spec.private",
@@ -146,7 +150,7 @@ async fn a_certificate_that_is_wrong_is_refused_with_its_field_and_changes_nothi
             "spec.self_signed.names",
             "is empty",
         ),
-        (json!({}), "spec", "says nothing of what to make"),
+        (json!({}), "spec", "is empty: give `chain`"),
     ] {
         let body = super::spec(&spec);
         let answer = node.ask("PUT", "/api/v1/certificates/main", &[], &body).await;
@@ -189,12 +193,7 @@ async fn an_authority_that_is_wrong_is_refused_with_its_field_and_changes_nothin
     let late = testing::revoking_until(&own, 6, &[7], 2025);
     for (certificates, lists, field, word) in [
         (&[][..], vec![], "certificates", "is empty"),
-        (
-            &[&of_nobody],
-            vec![],
-            "certificates[0]",
-            "is no authority's certificate",
-        ),
+        (&[&of_nobody], vec![], "certificates[0]", "is not a CA certificate"),
         (&[&anchor, &ended.certificate], vec![], "certificates[1]", "has expired"),
         (&[&odd], vec![], "certificates[0]", "is of a form that is not supported"),
         (&[&anchor], vec![list(&other, 6)], "crls[0]", "is of CN=Others"),

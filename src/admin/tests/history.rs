@@ -415,7 +415,10 @@ async fn an_export_without_credentials_leaves_each_host_certificate_where_its_ke
     let plain = get(&node, "export").await;
     assert!(!plain["objects"].to_string().contains("cert-v01"), "{plain}");
     let left = plain["omitted"].to_string();
-    assert!(left.contains("certificate: it vouches for this pair alone"), "{left}");
+    assert!(
+        left.contains("certificate: it is valid only for this key pair"),
+        "{left}"
+    );
 
     let main = |node: &Node| node.cluster.view().host_keys.get("main").map(|key| key.spec.clone());
     let before = [main(&node), main(&other)];

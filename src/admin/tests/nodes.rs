@@ -153,7 +153,7 @@ async fn nodes_are_listed_removed_and_what_was_sealed_is_sealed_anew() {
     assert_eq!(token.body["token"], "argosy-join-60");
     assert_eq!(node.ask("POST", "/api/v1/join-tokens", &[], "").await.body["ttl"], "1h");
     let long = node.ask("POST", "/api/v1/join-tokens", &[], "{\"ttl\": 0}").await;
-    problem(&long, 422, "invalid", "from 1 to");
+    problem(&long, 422, "invalid", "from 1s to 7d");
 }
 
 #[tokio::test]

@@ -384,7 +384,12 @@ async fn several_changes_are_made_together_or_not_at_all() {
     problem(&twice, 422, "invalid", "stands twice");
     problem(&apply(json!({})).await, 422, "invalid", "nothing to do");
     let robot = apply(json!({ "objects": [{ "kind": "robot", "name": "r", "spec": {} }] })).await;
-    problem(&robot, 422, "invalid", "`objects[0].kind` is no kind");
+    problem(
+        &robot,
+        422,
+        "invalid",
+        "`objects[0].kind` is not acceptable: unknown kind",
+    );
     let bad = apply(json!({ "objects": [account, { "kind": "account", "name": "b", "spec": { "x": 1 } }] })).await;
     problem(&bad, 422, "invalid", "`objects[1].spec.x` is not a known field");
     let both = json!([{ "kind": "account", "name": "alice", "absent": true, "revision": 2 }]);

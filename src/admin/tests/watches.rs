@@ -122,7 +122,7 @@ async fn a_revision_is_whole_before_its_id_is_told() {
     Watch::told(watch.next().await, "put", Some(1), "b");
 }
 
-/// Makes a storage without asking the node's API, which begins to remember changes when it is first asked.
+/// Creates a storage without going through the API.
 async fn storage_by_itself(node: &Node, name: &str) {
     let storage = Kind::Storage.deserialize_spec(json!({ "root": "/srv" })).unwrap();
     let transaction = Transaction {
@@ -154,6 +154,7 @@ async fn what_cannot_be_watched_is_refused() {
     for name in ["one", "two"] {
         storage_by_itself(&late, name).await;
     }
+    let late = late.restarted();
     // It is read from the history then ...
     let mut watch = Watch::open(&late, "?from=1", &[]).await.unwrap();
     watch.next().await.unwrap();
@@ -210,7 +211,8 @@ async fn a_watch_goes_on_past_bans_that_came_and_went_as_long_as_that_is_told() 
     let node = Node::new();
     storage_by_itself(&node, "files").await;
     let (from, ended) = ban_that_came_and_went(&node).await;
-    // Only the history knows it: nothing was remembered before the first watch.
+    let node = node.restarted();
+    // After a restart only the history knows it.
     let mut watch = Watch::open(&node, &format!("?from={from}"), &[]).await.unwrap();
     watch.next().await.unwrap();
     Watch::told(watch.next().await, "delete", Some(ended), "auto-0");

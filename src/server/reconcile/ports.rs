@@ -411,7 +411,10 @@ mod tests {
         world.taken.lock().push(at(23));
         let moved = view(&[("sftp", Service::sftp(23, vec![main.clone()]))]);
         let failures = ports.pass(&moved, &keys).await;
-        assert_eq!(failures["service/sftp"], "the address is in use");
+        assert_eq!(
+            failures["service/sftp"],
+            "127.0.0.1:23 cannot be opened: the address is in use"
+        );
         world.taken.lock().clear();
         assert_eq!(ports.pass(&moved, &keys).await, BTreeMap::new());
         assert_eq!(addresses(&world), [at(23)]);

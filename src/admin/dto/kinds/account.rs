@@ -13,7 +13,7 @@ use serde_json::json;
 
 use crate::crypto::{self, fingerprint};
 use crate::dto::credentials::{Password, Plaintext, TokenHash, Update};
-use crate::dto::{Export, Extension, Request};
+use crate::dto::{Credential, Export, Extension, Request};
 use crate::problem::Problem;
 
 #[derive(Default, Deserialize, JsonSchema)]
@@ -185,7 +185,7 @@ impl Extension for Account {
         }
     }
 
-    fn credentials(&self) -> Option<Vec<(&'static str, Option<&[u8]>)>> {
+    fn credentials(&self) -> Option<Vec<Credential<'_>>> {
         Some(vec![("password", self.password.as_ref().map(|hash| hash.0.as_bytes()))])
     }
 }

@@ -5,7 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::dto::credentials::{Plaintext, Update};
-use crate::dto::{Export, Extension, Request};
+use crate::dto::{Credential, Export, Extension, Request};
 use crate::limits::PASSWORD_BYTES_MIN;
 use crate::problem::Problem;
 
@@ -46,7 +46,7 @@ impl Extension for Administrator {
         export.password(self.password.as_ref());
     }
 
-    fn credentials(&self) -> Option<Vec<(&'static str, Option<&[u8]>)>> {
+    fn credentials(&self) -> Option<Vec<Credential<'_>>> {
         Some(vec![("password", self.password.as_ref().map(|hash| hash.0.as_bytes()))])
     }
 }

@@ -6,7 +6,7 @@ use serde::Deserialize;
 
 use crate::crypto::{new_token, sha256};
 use crate::dto::credentials::{TokenHash, internal};
-use crate::dto::{Export, Extension, NoFields, Request};
+use crate::dto::{Credential, Export, Extension, NoFields, Request};
 use crate::problem::Problem;
 
 #[derive(Default, Deserialize, JsonSchema)]
@@ -49,7 +49,7 @@ impl Extension for ApiToken {
         }
     }
 
-    fn credentials(&self) -> Option<Vec<(&'static str, Option<&[u8]>)>> {
+    fn credentials(&self) -> Option<Vec<Credential<'_>>> {
         Some(vec![("secret", Some(&self.secret_hash))])
     }
 }

@@ -23,7 +23,7 @@ use crate::certificates::issue::{self, NewKey, Wanted};
 use crate::certificates::limits::{PKCS12_TEXT_BYTES_MAX, SELF_SIGNED_DAYS, SELF_SIGNED_DAYS_MAX};
 use crate::certificates::{self, Pair, chain, pem, pkcs12};
 use crate::dto::credentials::{Plaintext, internal};
-use crate::dto::{CustomFilter, Export, Extension, Request};
+use crate::dto::{Credential, CustomFilter, Export, Extension, Request};
 use crate::problem::Problem;
 use crate::request::list_query::Takes;
 
@@ -197,7 +197,7 @@ impl Extension for Certificate {
         export.omitted.push(note.to_owned());
     }
 
-    fn credentials(&self) -> Option<Vec<(&'static str, Option<&[u8]>)>> {
+    fn credentials(&self) -> Option<Vec<Credential<'_>>> {
         let issued = self.issued.as_ref().map(|issued| &*issued.key.public);
         let requested = self.requested.as_ref().map(|requested| &*requested.key.public);
         Some(vec![("private", issued), ("private of the request", requested)])

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::crypto::{self, HostKeyAlgorithm, fingerprint};
 use crate::dto::credentials::{Plaintext, Update, internal};
-use crate::dto::{Export, Extension, Request};
+use crate::dto::{Credential, Export, Extension, Request};
 use crate::problem::Problem;
 
 #[derive(Default, Deserialize, JsonSchema)]
@@ -103,7 +103,7 @@ impl Extension for HostKey {
     }
 
     /// The public key identifies the private one, so importing the same key again is not a change of credentials.
-    fn credentials(&self) -> Option<Vec<(&'static str, Option<&[u8]>)>> {
+    fn credentials(&self) -> Option<Vec<Credential<'_>>> {
         Some(vec![("private", Some(self.public.as_bytes()))])
     }
 }

@@ -418,7 +418,7 @@ fn what_is_bad_is_refused_with_the_field_and_a_reason() {
     check(
         Kind::Storage,
         json!({ "root": "/a", "reserve": -1 }),
-        "spec.reserve.0",
+        "spec.reserve",
         "expected a size",
     );
 

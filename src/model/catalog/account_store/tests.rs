@@ -13,6 +13,9 @@ use crate::clock::UnixMillis;
 use crate::path::VirtualPath;
 use crate::units::ByteSize;
 
+/// The last second of the year 9998. Timestamps are stored as RFC 3339, which has four-digit years.
+const MAX_MILLIS: i64 = 253_370_764_799_000;
+
 fn name(text: &str) -> Name {
     Name::parse(text).unwrap()
 }
@@ -46,7 +49,7 @@ fn mounts(storages: impl Strategy<Value = Name>) -> impl Strategy<Value = Mount>
 
 fn accounts() -> impl Strategy<Value = Account> {
     let text = "[a-z]{0,200}";
-    let key = (text, text, option::of(any::<i64>())).prop_map(|(key, comment, end)| AuthorizedKey {
+    let key = (text, text, option::of(-MAX_MILLIS..MAX_MILLIS)).prop_map(|(key, comment, end)| AuthorizedKey {
         key,
         comment,
         expires_at: end.map(UnixMillis),
@@ -70,7 +73,7 @@ fn accounts() -> impl Strategy<Value = Account> {
     );
     let inherited = (vec(names(), 0..3), vec(names(), 0..3));
     let seen = (option::of(mounts(names())), vec(mounts(names()), 0..2));
-    let rest = (any::<bool>(), option::of(any::<i64>()), option::of(1_u32..9));
+    let rest = (any::<bool>(), option::of(-MAX_MILLIS..MAX_MILLIS), option::of(1_u32..9));
     (proven, inherited, seen, rest).prop_map(
         |((password, keys, certificates, principals, proofs), (groups, roles), (home, mounts), rest)| Account {
             enabled: rest.0,

@@ -504,16 +504,44 @@ fn a_pattern_that_this_release_would_compile_to_too_much_stays_readable() {
     assert_eq!(decode_row(Kind::Account, &row_of(&object)).unwrap(), object);
 }
 
-/// Pins the stored names and, because defaults are omitted, the default values. Adding a field with a default keeps this
-/// test passing. Renaming a field, or changing a default that the fixture relies on, does not.
+/// Defaults are not stored, so changing one would change existing objects. Fields that are not pinned yet are ignored;
+/// the failure message has the complete list, for updating the file before a release.
+#[test]
+fn pinned_default_values_are_unchanged() {
+    fn collect(node: &serde_json::Value, path: &str, found: &mut serde_json::Map<String, serde_json::Value>) {
+        for (name, field) in schema::properties(node) {
+            let path = format!("{path}.{name}");
+            if let Some(default) = field.get("default").filter(|default| !default.is_object()) {
+                found.insert(path.clone(), default.clone());
+            }
+            for inner in [field, &field["items"], &field["additionalProperties"]] {
+                collect(inner, &path, found);
+            }
+        }
+    }
+    let mut current = serde_json::Map::new();
+    for kind in Kind::ALL {
+        collect(kind.schema(), kind.as_str(), &mut current);
+    }
+    let current = serde_json::Value::Object(current);
+    let pinned: serde_json::Map<_, _> = serde_json::from_str(include_str!("defaults.json")).unwrap();
+    assert!(!pinned.is_empty(), "{current}");
+    for (path, default) in &pinned {
+        assert_eq!(current.get(path), Some(default), "{path} in {current}");
+    }
+}
+
+/// Pins the stored names. Adding a field with a default keeps this test passing; renaming one does not.
 #[test]
 fn the_pinned_encoding_stays_readable_and_is_still_written() {
     let pinned: serde_json::Value = serde_json::from_str(include_str!("command.json")).unwrap();
-    assert_eq!(decode_command(&encode(&pinned)).unwrap(), command());
     assert_eq!(
         decode::<serde_json::Value>("command", &encode_command(&command())).unwrap(),
-        pinned
+        pinned,
+        "{}",
+        String::from_utf8_lossy(&encode_command(&command()))
     );
+    assert_eq!(decode_command(&encode(&pinned)).unwrap(), command());
 }
 
 #[test]

@@ -361,7 +361,7 @@ fn a_group_or_role_is_not_changed_so_that_a_member_would_inherit_from_too_many()
         })
     };
     let names: Vec<String> = (0..INHERITED_MAX).map(|number| format!("n{number}")).collect();
-    let named: Vec<Name> = names.iter().map(|text| name(text).into()).collect();
+    let named: Vec<Name> = names.iter().map(|text| name(text)).collect();
     let mut case = Case::new();
     let all = |spec: &dyn Fn() -> Spec| Transaction {
         puts: named.iter().map(|name| (name.clone(), spec())).collect(),
