@@ -1,6 +1,6 @@
 //! # SSH: algorithms, host keys, proofs
 //!
-//! **Policies.** A service names one of four, or lists of its own; `auth::algorithms` holds the table. `standard` is
+//! **Policies.** A service names one of four, or lists of its own; `argosy_auth::ssh_algorithms` holds the table. `standard` is
 //! the default. `modern` has ML-KEM as its only key exchange: OpenSSH before 9.9 and many other clients cannot come in.
 //! `compatible` adds what older partners need, among them all that stands on libssh2 before 1.11: curl on Debian 12,
 //! PHP's `ssh2`. `fips-names` has names that FIPS 140-3 approves and claims no validated module; the service then needs

@@ -196,6 +196,25 @@ pub fn omit_defaults(schema: &Value, value: &mut Value) {
     });
 }
 
+/// Replaces each list marked `x-bitmask` with a number, in which bit N stands for the Nth value of the items' `enum`.
+pub fn pack_bitmasks(schema: &Value, value: &mut Value) {
+    let schema = variant(schema, value);
+    match value {
+        Value::Array(items) if schema["x-bitmask"] == true => {
+            let known = schema["items"]["enum"].as_array().into_iter().flatten().enumerate();
+            let bits = known.filter(|(_, name)| items.contains(name)).map(|(bit, _)| 1 << bit);
+            *value = bits.sum::<u64>().into();
+        }
+        Value::Array(items) => items.iter_mut().for_each(|item| pack_bitmasks(&schema["items"], item)),
+        Value::Object(members) => {
+            for (name, value) in members {
+                pack_bitmasks(member(schema, name).unwrap_or(&Value::Null), value);
+            }
+        }
+        _ => {}
+    }
+}
+
 /// Returns the highest `x-since` feature level of the fields in `value` that differ from their defaults.
 pub fn feature_level(schema: &Value, mut value: Value) -> u32 {
     omit_defaults(schema, &mut value);

@@ -154,7 +154,7 @@ fn a_revocation_list_is_fetched_from_where_its_authority_publishes_it() {
     for at in 0..cluster.nodes.len() {
         arrives(at, 1, limits::START);
         let text = cluster.api(at).get("/metrics").text();
-        for family in ["certificate_not_after", "revocation_list_next_update"] {
+        for family in ["certificate_expiry_timestamp", "revocation_list_next_update"] {
             let line = format!("argosy_{family}_seconds{{authority=\"publishers\"}} ");
             assert!(text.contains(&line), "{text}");
         }

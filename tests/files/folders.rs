@@ -44,7 +44,6 @@ fn a_folder_with_many_entries_is_listed_whole_and_piece_by_piece() {
 #[test]
 #[ignore = "full: lists very large folders"]
 fn a_folder_three_times_as_large_takes_no_more_memory() {
-    // After others have used the cluster, so not in `alone`: a young node grows by itself.
     let shared = shared();
     let cluster = shared.cluster();
     let account = Account::create(cluster);
@@ -54,10 +53,14 @@ fn a_folder_three_times_as_large_takes_no_more_memory() {
     drop(shared);
     let _alone = alone();
     let login = Login::new(cluster, &account, 0);
-    list(&login, "many", 20_000);
     let status = |figure| cluster.nodes[0].process().as_ref().unwrap().status_kib(figure);
     cluster.nodes[0].process().as_ref().unwrap().forget_peak();
-    let before = status("VmRSS");
+    // Compare peaks, because the allocator returns and reclaims a few MiB at any time. The smaller folder is listed
+    // repeatedly, so that both measurements take as long and a new node has stopped growing.
+    for _ in 0..3 {
+        list(&login, "many", 20_000);
+    }
+    let before = status("VmHWM");
     list(&login, "more", 60_000);
     let grown = status("VmHWM").saturating_sub(before);
     assert!(grown < LARGER_KIB_MAX, "it took {grown} KiB more");

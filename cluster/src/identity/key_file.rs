@@ -211,7 +211,7 @@ fn read(folder: &Path, passphrase: Option<&Passphrase>) -> Result<(SecretsV1, Op
     let passphrase = passphrase.ok_or_else(|| {
         failed(
             "it is sealed, and no passphrase was given. Hand it over as the systemd credential `argosy-node-key`, or \
-             by --unlock-file, --unlock-prompt or --unlock-stdin"
+             by --passphrase-file, --unlock-prompt or --unlock-stdin"
                 .into(),
         )
     })?;
@@ -303,7 +303,7 @@ mod tests {
         reseal(folder, None, Some(&passphrase("right"))).unwrap();
         let before = fs::read(folder.join(SECRET_FILE)).unwrap();
         for (given, word) in [
-            (None, "--unlock-file"),
+            (None, "--passphrase-file"),
             (Some(passphrase("wrong")), "not the passphrase"),
         ] {
             let error = Vault::open(folder, given.as_ref()).err().unwrap().to_string();

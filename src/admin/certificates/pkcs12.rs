@@ -27,6 +27,8 @@ pub enum Pkcs12Error {
     Malformed(#[source] KeystoreError),
     #[error("cannot be opened: the password is wrong, or the file is damaged")]
     WrongPassword,
+    #[error("has a password with an emoji or another character above U+FFFF; export it again with another password")]
+    UnsupportedPassword,
     #[error(
         "uses legacy PKCS#12 encryption (3DES or RC2), which is not supported; convert it with `openssl pkcs12 \
          -legacy -in OLD.p12 -nodes -out PLAIN.pem && openssl pkcs12 -export -in PLAIN.pem -out NEW.p12 && rm \
@@ -69,6 +71,10 @@ impl From<KeystoreError> for Pkcs12Error {
 
 /// Returns the certificate chain, leaf first, and the key pair.
 pub fn open(file: &[u8], password: &str) -> Result<(Vec<Certificate>, Pair), Pkcs12Error> {
+    // The MAC key is derived from a BMPString (RFC 7292, appendix B.1).
+    if password.chars().any(|character| character.len_utf16() > 1) {
+        return Err(Pkcs12Error::UnsupportedPassword);
+    }
     Cost::default().add(file, password)?;
     let archive = Pkcs12Archive::from_pkcs12(file, password)?;
     if archive.keys.len() + archive.certs.len() + archive.secrets.len() > PKCS12_PARTS_MAX {

@@ -2,8 +2,11 @@
 //!
 //! Which objects are touched is left to `history`; the transaction, to `routes::rollback`.
 
+use std::collections::BTreeSet;
+
 use argosy_model::catalog::{ObjectKey, Spec};
 use argosy_model::x509::RevocationList;
+use serde_json::Value;
 
 use crate::dto::{check_crl, field_name};
 
@@ -64,7 +67,7 @@ pub fn target(key: &ObjectKey, was: Option<&Spec>, now: Option<&Spec>, with_cred
         left: vec!["everything".to_owned()],
     };
     match was {
-        _ if key.kind.info().is_credential => unchanged(),
+        _ if key.kind.metadata().is_credential => unchanged(),
         None => whole(None),
         Some(was) => without_old_credentials(was, now).unwrap_or_else(unchanged),
     }
@@ -79,18 +82,42 @@ fn without_old_credentials(was: &Spec, now: Option<&Spec>) -> Option<Target> {
         .secrets()
         .into_iter()
         .chain(now.map(Spec::secrets).unwrap_or_default());
-    let pointers: std::collections::BTreeSet<_> = secrets.map(|(pointer, _)| pointer).collect();
-    for pointer in &pointers {
-        if let Some(field) = value.pointer_mut(pointer) {
-            *field = current.pointer(pointer).cloned().unwrap_or_default();
-            left.push(field_name(pointer));
-        }
-    }
+    let pointers: BTreeSet<_> = secrets.map(|(pointer, _)| pointer).collect();
+    left.extend(copy_secrets(&current, &mut value, &pointers));
     if !pointers.is_empty() {
         spec = spec.kind().deserialize_spec(value).ok()?;
     }
     let left = if spec == *was { Vec::new() } else { left };
     Some(Target { spec: Some(spec), left })
+}
+
+/// Replaces the secrets at `pointers` in `old` with those of `current`, and returns the names of these fields.
+///
+/// An item of a list gets its secret only if it is otherwise unchanged, so that a secret never moves to another item.
+fn copy_secrets(current: &Value, old: &mut Value, pointers: &BTreeSet<String>) -> Vec<String> {
+    let [bare_current, bare_old] = [current, &*old].map(|value| {
+        let mut value = value.clone();
+        for pointer in pointers {
+            value.pointer_mut(pointer).map(Value::take);
+        }
+        value
+    });
+    let mut replaced = Vec::new();
+    for pointer in pointers {
+        let mut ancestors = pointer.rmatch_indices('/').map(|(end, _)| &pointer[..end]);
+        let is_item = |at: &&str| at.rsplit('/').next().is_some_and(|last| last.parse::<usize>().is_ok());
+        let item = ancestors.find(is_item);
+        let unchanged = item.is_none_or(|item| bare_current.pointer(item) == bare_old.pointer(item));
+        if let Some(field) = old.pointer_mut(pointer) {
+            *field = current
+                .pointer(pointer)
+                .filter(|_| unchanged)
+                .cloned()
+                .unwrap_or_default();
+            replaced.push(field_name(pointer));
+        }
+    }
+    replaced
 }
 
 #[cfg(test)]
@@ -100,6 +127,7 @@ mod tests {
     };
     use argosy_model::ids::Name;
     use argosy_model::x509::testing::{self, Issuer};
+    use serde_json::json;
 
     use super::*;
 
@@ -131,6 +159,19 @@ mod tests {
         let back = target(&key, Some(&was), None, false);
         assert_eq!(back.spec, Some(administrator(false, AdminRole::Viewer, None)));
         assert_eq!(target(&key, None, Some(&now), false).spec, None);
+    }
+
+    #[test]
+    fn a_secret_is_not_copied_to_a_different_list_item() {
+        let spec = |url, secret: Value| {
+            let targets = [("same", &secret), (url, &secret)].map(|(url, key)| json!({ "url": url, "key": key }));
+            json!({ "token": secret, "targets": targets })
+        };
+        let (current, mut old) = (spec("new", json!("current")), spec("old", json!("revoked")));
+        let pointers = ["/token", "/targets/0/key", "/targets/1/key"].map(str::to_owned);
+        copy_secrets(&current, &mut old, &pointers.into());
+        let targets = json!([{ "url": "same", "key": "current" }, { "url": "old", "key": null }]);
+        assert_eq!(old, json!({ "token": "current", "targets": targets }));
     }
 
     #[test]

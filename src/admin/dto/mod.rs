@@ -394,7 +394,7 @@ pub fn filters(kind: Kind) -> Vec<(&'static str, Takes)> {
 /// Parses and validates the spec of the object `key`. `path` is the location of `spec` in the request body.
 pub fn build(key: &ObjectKey, mut spec: Value, path: &str, context: &ParseContext<'_>) -> Result<Built, Problem> {
     let api = api(key.kind);
-    if let Some(name) = key.kind.info().singleton.filter(|name| *name != key.name.as_str()) {
+    if let Some(name) = key.kind.metadata().singleton.filter(|name| *name != key.name.as_str()) {
         let reason = format!("must be `{name}`, the only {} object", key.kind);
         return Err(Problem::invalid("name", reason));
     }

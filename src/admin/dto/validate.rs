@@ -38,7 +38,9 @@ fn check_value(declared: &Value, value: &mut Value, path: &str, verbatim: bool) 
         (_, Some("integer")) if value.is_number() => return check_integer(schema, value, path),
         (_, Some("number")) if value.is_number() => return Ok(()),
         (_, Some(expected)) if expected != type_name(value) => {
-            let reason = format!("must be {}, not {}", describe_type(schema), type_of(value));
+            let needs_quotes = expected == "string" && value.is_number();
+            let advice = if needs_quotes { "; put it in quotes" } else { "" };
+            let reason = format!("must be {}, not {}{advice}", describe_type(schema), type_of(value));
             return Err(Problem::invalid(path, reason));
         }
         _ => {}

@@ -59,7 +59,7 @@ async fn apply(Options(options): Options<PlanQuery>, write: Write) -> Result<Res
     let asked = Asked::parse(posted.body)?;
     let keys = asked.objects.iter().map(|object| &object.0).chain(&asked.deletes);
     for key in keys {
-        caller.need(key.kind.info().write_role)?;
+        caller.need(key.kind.metadata().write_role)?;
     }
     // They may come from an old export.
     let built = build(&api, &caller, asked.objects, true).await?;

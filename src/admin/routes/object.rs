@@ -31,7 +31,7 @@ pub fn routes() -> Vec<Route> {
         .into_iter()
         .flat_map(|kind| {
             let (word, name) = (kind.as_str(), openapi::kind_name(kind));
-            let list_path = format!("/api/v1/{}", kind.info().plural);
+            let list_path = format!("/api/v1/{}", kind.metadata().plural);
             let path = format!("{list_path}/{{name}}");
             let changed = |what: &str| {
                 Doc::new(format!("{what} {word}"), named("Changed"))
@@ -125,7 +125,10 @@ fn shown(view: &View, key: &ObjectKey) -> Result<Value, Problem> {
 
 /// Shows a singleton that was never written with its defaults, at revision 0.
 fn default_singleton(key: &ObjectKey) -> Option<Value> {
-    key.kind.info().singleton.filter(|name| *name == key.name.as_str())?;
+    key.kind
+        .metadata()
+        .singleton
+        .filter(|name| *name == key.name.as_str())?;
     let spec = dto::spec_to_json(&key.kind.deserialize_spec(json!({})).ok()?);
     Some(json!({ "kind": key.kind, "name": key.name, "revision": 0, "spec": spec }))
 }
@@ -315,7 +318,7 @@ async fn remove(
     Options(options): Options<WriteQuery>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    caller.need(kind.info().write_role)?;
+    caller.need(kind.metadata().write_role)?;
     let key = ObjectKey {
         kind,
         name: part.name()?,

@@ -33,7 +33,7 @@ pub(super) async fn patch(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
-    caller.need(kind.info().write_role)?;
+    caller.need(kind.metadata().write_role)?;
     let key = ObjectKey {
         kind,
         name: part.name()?,

@@ -87,7 +87,7 @@ async fn rollback(Options(options): Options<PlanQuery>, write: Write) -> Result<
         let (transaction, left) = transaction(&api, since, asked.with_credentials).await?;
         let puts = transaction.puts.iter().map(|(_, spec)| spec.kind());
         for kind in puts.chain(transaction.deletes.iter().map(|key| key.kind)) {
-            caller.need(kind.info().write_role)?;
+            caller.need(kind.metadata().write_role)?;
         }
         let view = api.cluster.view();
         if options.dry_run {

@@ -52,11 +52,11 @@ pub fn table() -> &'static [(&'static str, String, Needs)] {
             .iter()
             .map(|&(method, path, needs)| (method, path.to_owned(), needs));
         let mut table: Vec<_> = fixed.collect();
-        for info in Kind::ALL.map(Kind::info) {
-            let object = format!("/api/v1/{}/{{name}}", info.plural);
-            table.push(("GET", format!("/api/v1/{}", info.plural), role(Viewer)));
+        for metadata in Kind::ALL.map(Kind::metadata) {
+            let object = format!("/api/v1/{}/{{name}}", metadata.plural);
+            table.push(("GET", format!("/api/v1/{}", metadata.plural), role(Viewer)));
             table.push(("GET", object.clone(), role(Viewer)));
-            table.extend(["PUT", "PATCH", "DELETE"].map(|method| (method, object.clone(), role(info.write_role))));
+            table.extend(["PUT", "PATCH", "DELETE"].map(|method| (method, object.clone(), role(metadata.write_role))));
         }
         table
     });
@@ -91,7 +91,7 @@ mod tests {
 
     #[test]
     fn operators_write_accounts_groups_and_bans_and_only_owners_write_other_kinds() {
-        for plural in Kind::ALL.map(|kind| kind.info().plural) {
+        for plural in Kind::ALL.map(|kind| kind.metadata().plural) {
             let by_operators = ["accounts", "groups", "bans"].contains(&plural);
             let expected = role(if by_operators { Operator } else { Owner });
             for method in ["PUT", "PATCH", "DELETE"] {

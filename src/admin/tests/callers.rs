@@ -212,7 +212,7 @@ async fn secrets_are_found_in_no_answer() {
     let hash = view.accounts.get("alice").unwrap().spec.password.clone().unwrap().0;
     for kind in Kind::ALL {
         let list = node
-            .ask("GET", &format!("/api/v1/{}", kind.info().plural), &[], "")
+            .ask("GET", &format!("/api/v1/{}", kind.metadata().plural), &[], "")
             .await;
         for planted in [
             password,

@@ -320,7 +320,7 @@ async fn without_a_quorum_changes_are_refused_at_once_and_local_reads_answer() {
 #[tokio::test]
 async fn a_change_is_rejected_until_the_cluster_has_the_feature_level_that_it_needs() {
     let node = Node::new();
-    let (level, storage) = (Kind::Storage.info().since, json!({ "root": "/srv" }));
+    let (level, storage) = (Kind::Storage.metadata().since, json!({ "root": "/srv" }));
     node.cluster.feature_level.store(level - 1, Ordering::SeqCst);
     let early = node.ask("PUT", "/api/v1/storages/files", &[], &spec(&storage)).await;
     problem(&early, 503, "unavailable", "older release");

@@ -87,7 +87,8 @@ fn in_use(view: &View, account: &Object<Account>, at: UnixMillis) -> Result<(), 
     let Some(max_inactivity) = settings.and_then(|settings| settings.spec.max_inactivity) else {
         return Ok(());
     };
-    let days_max = max_inactivity.signed_millis() / MILLIS_OF_DAY;
+    // Round up, so that an account is never refused early.
+    let days_max = max_inactivity.signed_millis().saturating_add(MILLIS_OF_DAY - 1) / MILLIS_OF_DAY;
     let day_of = |moment: UnixMillis| moment.0.div_euclid(MILLIS_OF_DAY);
     let seen = view.seen.get(&account.name).map_or(i64::MIN, |day| i64::from(*day));
     let last = seen.max(day_of(account.changed_at));

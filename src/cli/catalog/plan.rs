@@ -17,7 +17,10 @@ pub async fn of(context: &Context, path: &str, body: &Value) -> Result<Value, Cl
 /// Shows an answer with a plan.
 pub fn show(format: Format, answer: &Value) -> Result<(), CliError> {
     match format {
-        Format::Table => output::emit(&diff::all_told(&answer["plan"])),
+        Format::Table => {
+            eprintln!("Dry run: nothing was changed.");
+            output::emit(&diff::all_told(&answer["plan"]))
+        }
         format => output::value(format, answer),
     }
 }

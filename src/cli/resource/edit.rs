@@ -114,7 +114,7 @@ fn new_request_id() -> Result<String, CliError> {
 
 /// Where an object is.
 pub fn path(kind: Kind, name: &str) -> String {
-    format!("/api/v1/{}/{}", kind.info().plural, encoded(name))
+    format!("/api/v1/{}/{}", kind.metadata().plural, encoded(name))
 }
 
 /// Makes an object that must not exist yet.

@@ -51,7 +51,11 @@ pub struct ResourceCommand {
 impl Subcommand for ResourceCommand {
     fn augment_subcommands(command: Command) -> Command {
         // Deferred, so that an invocation builds the schema and flags of one kind at most.
-        let group = |kind: Kind| Command::new(kind.as_str()).about(kind.info().summary).defer(add_verbs);
+        let group = |kind: Kind| {
+            Command::new(kind.as_str())
+                .about(kind.metadata().summary)
+                .defer(add_verbs)
+        };
         command.subcommands(Kind::ALL.map(group))
     }
 
@@ -87,22 +91,22 @@ fn add_verbs(group: Command) -> Command {
     let Some(kind) = Kind::parse(group.get_name()) else {
         return group;
     };
-    let (info, extension) = (kind.info(), kinds::extension(kind));
-    let (noun, plural) = (prose(info.name), prose(info.plural));
+    let (metadata, extension) = (kind.metadata(), kinds::extension(kind));
+    let (noun, plural) = (prose(metadata.name), prose(metadata.plural));
     let vowel = noun.to_lowercase().starts_with(['a', 'e', 'i', 'o', 'u']);
     let one = format!("{} {noun}", if vowel { "an" } else { "a" });
-    let named = |verb: &'static str| match info.singleton {
+    let named = |verb: &'static str| match metadata.singleton {
         Some(_) => Command::new(verb),
         None => NameArg::augment_args(Command::new(verb)),
     };
     let show = ReadArgs::augment_args(named("show"));
     let set = WriteArgs::augment_args(extension.set.add_to(named("set"), kind, false)).about(SET);
     let mut verbs = Vec::new();
-    if info.singleton.is_some() {
+    if metadata.singleton.is_some() {
         verbs.extend([show.about(format!("Show the {plural}")), set]);
     } else {
         let create = ChangeArgs::augment_args(extension.create.add_to(named("create"), kind, true));
-        let create = create.alias("add").after_help(info.example);
+        let create = create.alias("add").after_help(metadata.example);
         verbs.extend([
             ListArgs::augment_args(Command::new("list")).about(format!("List {plural}")),
             show.about(format!("Show {one}")),
@@ -120,7 +124,7 @@ fn add_verbs(group: Command) -> Command {
     }
     let group = (extension.verbs.add_to)(group.subcommands(verbs));
     describe_names(group, &noun)
-        .about(info.summary)
+        .about(metadata.summary)
         .subcommand_required(true)
         .arg_required_else_help(true)
 }
@@ -137,11 +141,11 @@ fn describe_names(command: Command, noun: &str) -> Command {
 
 impl Run for ResourceCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
-        let (kind, info, extension) = (self.kind, self.kind.info(), kinds::extension(self.kind));
+        let (kind, metadata, extension) = (self.kind, self.kind.metadata(), kinds::extension(self.kind));
         let Some((verb, matches)) = self.matches.subcommand() else {
             return Err(CliError::usage("a subcommand is required"));
         };
-        let name = || match info.singleton {
+        let name = || match metadata.singleton {
             Some(name) => Ok(name.to_owned()),
             None => args(matches).map(|NameArg { name }| name),
         };
@@ -159,7 +163,7 @@ impl Run for ResourceCommand {
             "set" => {
                 let name = name()?;
                 let fields = extension.set.read(matches, kind, &label(kind, &name))?;
-                let outcome = info.singleton.map_or("is changed", |_| "are changed");
+                let outcome = metadata.singleton.map_or("is changed", |_| "are changed");
                 patch(context, kind, &name, fields, &args(matches)?, outcome).await
             }
             "enable" | "disable" => {
@@ -198,7 +202,7 @@ async fn set_enabled(
         Ok(())
     };
     let answer = edit::modify(context, kind, names, write, change).await?;
-    let plural = prose(kind.info().plural);
+    let plural = prose(kind.metadata().plural);
     edit::done(context, &format!("{} {plural} are {state}", names.len()), &answer)
 }
 
@@ -207,7 +211,7 @@ pub async fn list(context: &Context, kind: Kind, filter: &ListArgs) -> Result<()
     let objects = read::all(context, kind, filter).await?;
     let mut rows = objects.clone();
     rows.iter_mut().for_each(kinds::extension(kind).row);
-    output::rows(context.format, kind.info().columns, &rows, &Value::Array(objects))
+    output::rows(context.format, kind.metadata().columns, &rows, &Value::Array(objects))
 }
 
 /// Merges `fields` into an object's spec, then prints the object's label followed by `outcome`.
@@ -251,10 +255,10 @@ pub async fn list_of(
 
 /// Returns how messages refer to an object: ``host key `main` ``, or `the settings`.
 pub fn label(kind: Kind, name: &str) -> String {
-    let info = kind.info();
-    match info.singleton {
-        Some(_) => format!("the {}", prose(info.plural)),
-        None => format!("{} `{name}`", prose(info.name)),
+    let metadata = kind.metadata();
+    match metadata.singleton {
+        Some(_) => format!("the {}", prose(metadata.plural)),
+        None => format!("{} `{name}`", prose(metadata.name)),
     }
 }
 

@@ -77,7 +77,7 @@ pub async fn get(context: &Context, kind: Kind, name: &str) -> Result<Reply, Cli
 
 /// All objects of a kind that are asked for.
 pub async fn all(context: &Context, kind: Kind, asked: &ListArgs) -> Result<Vec<Value>, CliError> {
-    let path = format!("/api/v1/{}", kind.info().plural);
+    let path = format!("/api/v1/{}", kind.metadata().plural);
     let (objects, _) = pages(context, &path, asked.query(), "objects").await?;
     Ok(objects)
 }

@@ -28,7 +28,7 @@ fn every_kind_has_its_verbs_and_no_two_flags_collide() {
     for kind in Kind::ALL {
         let group = group(kind);
         for verb in ["list", "show", "create", "set", "delete"] {
-            let expected = kind.info().singleton.is_none() || ["show", "set"].contains(&verb);
+            let expected = kind.metadata().singleton.is_none() || ["show", "set"].contains(&verb);
             assert_eq!(group.find_subcommand(verb).is_some(), expected, "{kind:?} {verb}");
         }
         for verb in group.get_subcommands() {

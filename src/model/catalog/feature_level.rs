@@ -1,9 +1,9 @@
 //! Feature levels, which let two releases run in one cluster.
 //!
-//! The cluster raises its level once every member supports the new one. A kind ([`KindInfo::since`]) or field
+//! The cluster raises its level once every member supports the new one. A kind ([`KindMetadata::since`]) or field
 //! (`x-since`) that is added after a release names the next level, and is rejected until the cluster has reached it.
 //!
-//! [`KindInfo::since`]: super::KindInfo::since
+//! [`KindMetadata::since`]: super::KindMetadata::since
 
 /// The highest level that this build supports.
 pub const NEWEST: u32 = 1;

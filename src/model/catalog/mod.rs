@@ -30,7 +30,7 @@ pub use ephemeral::{EphemeralOp, EphemeralState, Lock, SignedOut, StoragePath};
 pub use fields::*;
 pub use memo::Latest;
 pub use rejection::{Denial, Rejection, Violation};
-pub use resource::{FieldError, KindInfo, Registered, Resource};
+pub use resource::{FieldError, KindMetadata, Registered, Resource};
 pub use resources::*;
 pub use tombstones::Deleted;
 pub use view::{AgeSource, Object, ObjectKey, ObjectMap, ViewSource};

@@ -110,7 +110,7 @@ pub enum Violation {
     TooManyEphemeralOps,
     #[error("{key} is named twice in one change")]
     DuplicateKey { key: ObjectKey },
-    #[error("there is one {kind} object, and its name is `{}`", kind.info().singleton.unwrap_or_default())]
+    #[error("there is one {kind} object, and its name is `{}`", kind.metadata().singleton.unwrap_or_default())]
     SingletonName { kind: Kind },
     #[error("{key} would inherit from more than {INHERITED_MAX} groups or roles; name fewer")]
     InheritsTooMany { key: ObjectKey },

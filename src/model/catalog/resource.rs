@@ -20,7 +20,7 @@ use crate::schema;
 /// because a node stops at a log entry that it cannot decode.
 pub trait Resource: Debug + Clone + PartialEq + Serialize + DeserializeOwned + JsonSchema + 'static {
     /// Names and properties of the kind.
-    const INFO: KindInfo;
+    const METADATA: KindMetadata;
 
     /// Returns defaults that depend on other fields of `spec`, as a partial spec. They override the declared defaults
     /// in API input and exports.
@@ -53,7 +53,7 @@ pub trait Registered: Resource + Into<Spec> {
 
 /// Names and properties of a resource kind.
 #[derive(Debug)]
-pub struct KindInfo {
+pub struct KindMetadata {
     /// Singular name in files, commands and messages: `host-key`.
     pub name: &'static str,
     /// Name of the API collection: `host-keys`.
@@ -74,7 +74,7 @@ pub struct KindInfo {
     pub example: &'static str,
 }
 
-impl KindInfo {
+impl KindMetadata {
     /// Describes a kind that only owners may change. Use struct update syntax for the other properties.
     pub const fn new(name: &'static str, plural: &'static str, summary: &'static str) -> Self {
         Self {
@@ -141,9 +141,9 @@ macro_rules! registry {
             pub const ALL: [Self; [$(Kind::$type),*].len()] = [$(Self::$type),*];
 
             /// Returns the names and properties of the kind.
-            pub fn info(self) -> &'static KindInfo {
+            pub fn metadata(self) -> &'static KindMetadata {
                 match self {
-                    $(Self::$type => &<$type as Resource>::INFO,)*
+                    $(Self::$type => &<$type as Resource>::METADATA,)*
                 }
             }
 
@@ -269,7 +269,7 @@ pub(super) use registry;
 impl Kind {
     /// Returns the singular name: `host-key`.
     pub fn as_str(self) -> &'static str {
-        self.info().name
+        self.metadata().name
     }
 
     /// Returns the kind with this singular name.

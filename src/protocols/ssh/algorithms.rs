@@ -1,6 +1,6 @@
 //! What a connection offers: the names that a service's settings come to, as russh takes them.
 //!
-//! Which names there are and which policy means which is left to `auth::algorithms`.
+//! Which names there are and which policy means which is left to `argosy_auth::ssh_algorithms`.
 
 use std::borrow::Cow;
 

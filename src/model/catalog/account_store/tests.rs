@@ -72,7 +72,11 @@ fn accounts() -> impl Strategy<Value = Account> {
         proofs,
     );
     let inherited = (vec(names(), 0..3), vec(names(), 0..3));
-    let seen = (option::of(mounts(names())), vec(mounts(names()), 0..2));
+    let homes = mounts(names()).prop_map(|mount| Mount {
+        path: VirtualPath::parse(b"/").unwrap(),
+        ..mount
+    });
+    let seen = (option::of(homes), vec(mounts(names()), 0..2));
     let rest = (any::<bool>(), option::of(-MAX_MILLIS..MAX_MILLIS), option::of(1_u32..9));
     (proven, inherited, seen, rest).prop_map(
         |((password, keys, certificates, principals, proofs), (groups, roles), (home, mounts), rest)| Account {

@@ -24,7 +24,12 @@ pub(super) fn check(next: &View, touched: &Touched) -> Result<(), Rejection> {
         }
     }
     for (key, put) in touched {
-        if key.kind.info().singleton.is_some_and(|name| name != key.name.as_str()) {
+        if key
+            .kind
+            .metadata()
+            .singleton
+            .is_some_and(|name| name != key.name.as_str())
+        {
             return Err(Violation::SingletonName { kind: key.kind }.into());
         }
         if let Some(Spec::Account(account)) = put.as_ref().map(|put| &put.object.spec)

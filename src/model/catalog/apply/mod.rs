@@ -300,10 +300,10 @@ fn authorize(view: &View, command: &Command) -> Result<(), Denial> {
     }
     let puts = transaction.puts.iter().map(|(_, spec)| spec.kind());
     let mut kinds = puts.chain(transaction.deletes.iter().map(|key| key.kind));
-    match kinds.find(|kind| role < kind.info().write_role) {
+    match kinds.find(|kind| role < kind.metadata().write_role) {
         Some(kind) => Err(Denial::RoleTooLow {
             kind,
-            needed: kind.info().write_role,
+            needed: kind.metadata().write_role,
             actor: command.actor.to_string(),
             role,
         }),

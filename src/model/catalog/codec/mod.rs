@@ -67,6 +67,8 @@ fn strip_version<'a>(what: &'static str, bytes: &'a [u8]) -> Result<&'a [u8], Co
 pub(super) fn encode_spec(spec: &Spec) -> Box<RawValue> {
     let mut value = spec.to_value();
     schema::omit_defaults(spec.kind().schema(), &mut value);
+    // Lists of operation names would otherwise make up most of an account.
+    schema::pack_bitmasks(spec.kind().schema(), &mut value);
     serde_json::value::to_raw_value(&value).unwrap_or_default()
 }
 
@@ -85,7 +87,7 @@ pub fn feature_level(transaction: &Transaction) -> u32 {
     let put = transaction.puts.iter().map(|(_, spec)| spec.kind());
     let expected = transaction.expected.iter().map(|(key, _)| key);
     let named = transaction.deletes.iter().chain(expected).map(|key| key.kind);
-    let kinds = put.chain(named).map(|kind| kind.info().since);
+    let kinds = put.chain(named).map(|kind| kind.metadata().since);
     fields.chain(kinds).max().unwrap_or_default()
 }
 

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-/// What can be done to a path.
+/// What can be done to a path. The order gives the bits of the stored form, so add new operations at the end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Operation {
     /// Read a file's bytes.
@@ -119,9 +119,20 @@ impl Serialize for Operations {
     }
 }
 
+/// Accepts a list of names, or the bit mask that the catalog stores.
 impl<'de> Deserialize<'de> for Operations {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let names = Vec::<String>::deserialize(deserializer)?;
+        #[derive(Deserialize)]
+        #[serde(untagged, expecting = "a list of operations")]
+        enum Form {
+            Mask(u16),
+            Names(Vec<String>),
+        }
+        let names = match Form::deserialize(deserializer)? {
+            Form::Mask(mask) if mask <= Self::ALL.0 => return Ok(Self(mask)),
+            Form::Mask(mask) => return Err(de::Error::custom(format_args!("unknown operation in mask {mask}"))),
+            Form::Names(names) => names,
+        };
         names
             .iter()
             .try_fold(Self::NONE, |set, name| match Operation::parse(name) {
@@ -139,6 +150,11 @@ impl JsonSchema for Operations {
 
     fn json_schema(_: &mut SchemaGenerator) -> Schema {
         let names: Vec<_> = Self::ALL.iter().map(Operation::as_str).chain(["all"]).collect();
-        json_schema!({ "type": "array", "maxItems": names.len(), "items": { "type": "string", "enum": names } })
+        json_schema!({
+            "type": "array",
+            "maxItems": names.len(),
+            "items": { "type": "string", "enum": names },
+            "x-bitmask": true,
+        })
     }
 }

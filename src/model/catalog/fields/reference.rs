@@ -87,12 +87,12 @@ impl<T> fmt::Display for Ref<T> {
 
 impl<T: Resource> JsonSchema for Ref<T> {
     fn schema_name() -> Cow<'static, str> {
-        format!("Ref-{}", T::INFO.name).into()
+        format!("Ref-{}", T::METADATA.name).into()
     }
 
     fn json_schema(generator: &mut SchemaGenerator) -> Schema {
         let mut schema = Name::json_schema(generator);
-        schema.insert("x-ref".into(), T::INFO.name.into());
+        schema.insert("x-ref".into(), T::METADATA.name.into());
         schema
     }
 }

@@ -9,7 +9,7 @@ use crate::catalog::limits::{
     CONNECTIONS_MAX, GRANTS_MAX, KEYS_MAX, MEMBERSHIPS_MAX, MOUNTS_MAX, PRINCIPALS_MAX, SOURCES_MAX,
 };
 use crate::catalog::{
-    AccountToken, AdminRole, BoxedDefault, FieldError, Grant, Group, KindInfo, Mount, Network, OwnCredential,
+    AccountToken, AdminRole, BoxedDefault, FieldError, Grant, Group, KindMetadata, Mount, Network, OwnCredential,
     PasswordHash, Ref, Resource, Restrictions, Role,
 };
 use crate::clock::UnixMillis;
@@ -83,7 +83,7 @@ pub struct Account {
 }
 
 impl Resource for Account {
-    const INFO: KindInfo = KindInfo {
+    const METADATA: KindMetadata = KindMetadata {
         write_role: AdminRole::Operator,
         columns: &[
             ("NAME", "name"),
@@ -103,7 +103,7 @@ Examples:
   argosy account create alice --home-storage files --home-folder /alice --password
   argosy account create bob --home-storage files --home-folder /bob --key-file bob.pub \\
       --allowed-network 192.0.2.0/24 --expires-at 90d --wait",
-        ..KindInfo::new("account", "accounts", "Manage the accounts that transfer files")
+        ..KindMetadata::new("account", "accounts", "Manage the accounts that transfer files")
     };
 
     fn validate(&mut self) -> Result<(), FieldError> {

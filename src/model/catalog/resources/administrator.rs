@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::resource::enabled;
-use crate::catalog::{KindInfo, PasswordHash, Resource};
+use crate::catalog::{KindMetadata, PasswordHash, Resource};
 
 /// A person or program that may use the admin API.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -46,7 +46,7 @@ impl AdminRole {
 }
 
 impl Resource for Administrator {
-    const INFO: KindInfo = KindInfo {
+    const METADATA: KindMetadata = KindMetadata {
         columns: &[
             ("NAME", "name"),
             ("ROLE", "spec.role"),
@@ -55,7 +55,7 @@ impl Resource for Administrator {
             ("REVISION", "revision"),
         ],
         example: "Example:\n  argosy administrator create anna --role operator",
-        ..KindInfo::new("administrator", "administrators", "Manage administrators")
+        ..KindMetadata::new("administrator", "administrators", "Manage administrators")
     };
 
     fn keep_credentials(&mut self, current: Option<&Self>) -> Vec<&'static str> {

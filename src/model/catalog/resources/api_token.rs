@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::{Administrator, KindInfo, Ref, Resource};
+use crate::catalog::{Administrator, KindMetadata, Ref, Resource};
 use crate::clock::UnixMillis;
 
 /// A bearer token for the admin API. Only its hash is stored.
@@ -22,7 +22,7 @@ pub struct ApiToken {
 }
 
 impl Resource for ApiToken {
-    const INFO: KindInfo = KindInfo {
+    const METADATA: KindMetadata = KindMetadata {
         is_credential: true,
         columns: &[
             ("NAME", "name"),
@@ -34,6 +34,6 @@ impl Resource for ApiToken {
 Example that writes the secret to a file that only you can read:
   umask 077
   argosy api-token create anna-laptop --administrator anna --expires-at 90d > anna.token",
-        ..KindInfo::new("api-token", "api-tokens", "Manage tokens for the admin API")
+        ..KindMetadata::new("api-token", "api-tokens", "Manage tokens for the admin API")
     };
 }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
 use crate::catalog::limits::{AUTHORITY_KEYS_MAX, REVOKED_MAX, TEXT_BYTES_MAX};
-use crate::catalog::{FieldError, KindInfo, Resource};
+use crate::catalog::{FieldError, KindMetadata, Resource};
 use crate::clock::UnixMillis;
 use crate::units::TimeSpan;
 use crate::x509::{Certificate, RevocationList};
@@ -79,7 +79,7 @@ impl AuthorityKind {
 }
 
 impl Resource for Authority {
-    const INFO: KindInfo = KindInfo {
+    const METADATA: KindMetadata = KindMetadata {
         is_credential: true,
         columns: &[
             ("NAME", "name"),
@@ -98,7 +98,7 @@ Examples:
 
   argosy authority create partners --kind tls-client --certificate-file ca.pem --crl-file ca.crl
   argosy service set ftps --client-certificates required --tls-authority partners",
-        ..KindInfo::new("authority", "authorities", "Manage trusted certificate authorities")
+        ..KindMetadata::new("authority", "authorities", "Manage trusted certificate authorities")
     };
 
     fn validate(&mut self) -> Result<(), FieldError> {

@@ -5,7 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::limits::{AUTOMATIC_BANS_MAX, TEXT_BYTES_MAX};
-use crate::catalog::{AdminRole, FieldError, KindInfo, Network, ObjectMap, Resource};
+use crate::catalog::{AdminRole, FieldError, KindMetadata, Network, ObjectMap, Resource};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 
@@ -86,7 +86,7 @@ impl From<Ban> for BanFields {
 }
 
 impl Resource for Ban {
-    const INFO: KindInfo = KindInfo {
+    const METADATA: KindMetadata = KindMetadata {
         write_role: AdminRole::Operator,
         is_credential: true,
         columns: &[
@@ -101,7 +101,7 @@ impl Resource for Ban {
 Examples:
   argosy ban create scanner --network 192.0.2.7 --until 1d --reason 'port scans'
   argosy ban create left-the-firm --account bob",
-        ..KindInfo::new("ban", "bans", "Manage banned addresses and accounts")
+        ..KindMetadata::new("ban", "bans", "Manage banned addresses and accounts")
     };
 }
 

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::fields::base64_bytes;
-use crate::catalog::{KindInfo, Resource, Secret};
+use crate::catalog::{KindMetadata, Resource, Secret};
 use crate::clock::UnixMillis;
 use crate::x509::{self, Facts};
 
@@ -56,7 +56,7 @@ pub struct CertificateKey {
 }
 
 impl Resource for Certificate {
-    const INFO: KindInfo = KindInfo {
+    const METADATA: KindMetadata = KindMetadata {
         is_credential: true,
         columns: &[
             ("NAME", "name"),
@@ -73,7 +73,7 @@ or `request` and then `chain`.
 
 Example:
   argosy certificate create main --self-signed --name ftp.example.org --name 192.0.2.7 --days 90",
-        ..KindInfo::new("certificate", "certificates", "Manage TLS server certificates")
+        ..KindMetadata::new("certificate", "certificates", "Manage TLS server certificates")
     };
 }
 

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::catalog::fields::validate_mounts;
 use crate::catalog::limits::{GRANTS_MAX, MEMBERSHIPS_MAX, MOUNTS_MAX, TEXT_BYTES_MAX};
-use crate::catalog::{AdminRole, FieldError, Grant, KindInfo, Mount, Ref, Resource, Role};
+use crate::catalog::{AdminRole, FieldError, Grant, KindMetadata, Mount, Ref, Resource, Role};
 
 /// Mounts, grants and roles that the group's members inherit. Membership is stored in the member.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -29,7 +29,7 @@ pub struct Group {
 }
 
 impl Resource for Group {
-    const INFO: KindInfo = KindInfo {
+    const METADATA: KindMetadata = KindMetadata {
         write_role: AdminRole::Operator,
         columns: &[
             ("NAME", "name"),
@@ -47,7 +47,7 @@ A folder that one group reads and another writes:
   argosy group create writers
   argosy group mount add writers --path /shared --storage files --folder /shared --allow all
   argosy group member add readers alice bob",
-        ..KindInfo::new("group", "groups", "Manage groups of accounts")
+        ..KindMetadata::new("group", "groups", "Manage groups of accounts")
     };
 
     fn validate(&mut self) -> Result<(), FieldError> {

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::{KindInfo, Resource, Secret};
+use crate::catalog::{KindMetadata, Resource, Secret};
 use crate::clock::UnixMillis;
 
 /// An SSH host key that all nodes present.
@@ -26,7 +26,7 @@ pub struct HostKey {
 }
 
 impl Resource for HostKey {
-    const INFO: KindInfo = KindInfo {
+    const METADATA: KindMetadata = KindMetadata {
         is_credential: true,
         columns: &[
             ("NAME", "name"),
@@ -46,6 +46,6 @@ To announce a new key to partners before a service presents it:
   argosy host-key create next
   argosy host-key show next                       send `public` and `fingerprint` to partners
   argosy service set sftp --host-key next         on the agreed day; list every key to present",
-        ..KindInfo::new("host-key", "host-keys", "Manage SSH host keys")
+        ..KindMetadata::new("host-key", "host-keys", "Manage SSH host keys")
     };
 }

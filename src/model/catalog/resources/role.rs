@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::limits::{GRANTS_MAX, MEMBERSHIPS_MAX, TEXT_BYTES_MAX};
-use crate::catalog::{Grant, KindInfo, Ref, Resource};
+use crate::catalog::{Grant, KindMetadata, Ref, Resource};
 
 /// A named set of grants that can be given to accounts and groups. It is unrelated to an administrator's role.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -22,7 +22,7 @@ pub struct Role {
 }
 
 impl Resource for Role {
-    const INFO: KindInfo = KindInfo {
+    const METADATA: KindMetadata = KindMetadata {
         columns: &[
             ("NAME", "name"),
             ("GRANTS", "spec.grants"),
@@ -35,6 +35,6 @@ Example:
   argosy role create reader --description 'read-only access'
   argosy role grant add reader --path / --allow read,list
   argosy account set alice --role reader",
-        ..KindInfo::new("role", "roles", "Manage roles: named sets of grants")
+        ..KindMetadata::new("role", "roles", "Manage roles: named sets of grants")
     };
 }

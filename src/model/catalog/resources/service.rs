@@ -12,7 +12,7 @@ use crate::catalog::limits::{
     ALGORITHMS_MAX, CONNECTIONS_MAX, MEMBERSHIPS_MAX, OVERRIDES_MAX, SERVICE_LIST_MAX, SOURCES_MAX, TEXT_BYTES_MAX,
 };
 use crate::catalog::{
-    Authority, Certificate, FieldError, Group, HostKey, KindInfo, Network, Ref, Resource, Restrictions,
+    Authority, Certificate, FieldError, Group, HostKey, KindMetadata, Network, Ref, Resource, Restrictions,
 };
 use crate::ids::Name;
 use crate::units::{ByteSize, TimeSpan};
@@ -116,7 +116,7 @@ pub struct Service {
 }
 
 impl Resource for Service {
-    const INFO: KindInfo = KindInfo {
+    const METADATA: KindMetadata = KindMetadata {
         columns: &[
             ("NAME", "name"),
             ("KIND", "spec.kind"),
@@ -130,7 +130,7 @@ impl Resource for Service {
 Examples:
   argosy service create sftp --port 22 --host-key main --wait
   argosy service create ftps --kind ftps --port 21 --certificate main --passive-ports 50000-50100",
-        ..KindInfo::new("service", "services", "Manage the SFTP, FTP and HTTP services")
+        ..KindMetadata::new("service", "services", "Manage the SFTP, FTP and HTTP services")
     };
 
     fn dependent_defaults(spec: &Value) -> Value {

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use smart_default::SmartDefault;
 
 use crate::catalog::limits::{FORMER_PASSWORDS_MAX, SOURCES_MAX};
-use crate::catalog::{FieldError, KindInfo, Network, Resource};
+use crate::catalog::{FieldError, KindMetadata, Network, Resource};
 use crate::units::TimeSpan;
 
 /// The name of the only settings object.
@@ -86,9 +86,9 @@ pub struct Throttle {
 }
 
 impl Resource for Settings {
-    const INFO: KindInfo = KindInfo {
+    const METADATA: KindMetadata = KindMetadata {
         singleton: Some(SETTINGS_NAME),
-        ..KindInfo::new("settings", "settings", "Show and change cluster-wide settings")
+        ..KindMetadata::new("settings", "settings", "Show and change cluster-wide settings")
     };
 
     fn dependent_defaults(spec: &Value) -> Value {

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
-use crate::catalog::{FieldError, KindInfo, Resource};
+use crate::catalog::{FieldError, KindMetadata, Resource};
 use crate::path::{PathError, VirtualPath};
 use crate::units::ByteSize;
 
@@ -42,7 +42,7 @@ pub enum Durability {
 }
 
 impl Resource for Storage {
-    const INFO: KindInfo = KindInfo {
+    const METADATA: KindMetadata = KindMetadata {
         columns: &[
             ("NAME", "name"),
             ("ROOT", "spec.root"),
@@ -51,7 +51,7 @@ impl Resource for Storage {
             ("REVISION", "revision"),
         ],
         example: "Example:\n  argosy storage create files --root /srv/files/argosy --wait",
-        ..KindInfo::new("storage", "storages", "Manage the storages that hold files")
+        ..KindMetadata::new("storage", "storages", "Manage the storages that hold files")
     };
 
     fn validate(&mut self) -> Result<(), FieldError> {
