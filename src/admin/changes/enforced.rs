@@ -30,17 +30,8 @@ pub fn concerns_doors(transaction: &Transaction) -> bool {
     let deletes = transaction.deletes.iter().map(|key| key.kind);
     // Among them what a file names and leaves as it is.
     let expected = transaction.expected.iter().map(|(key, _)| key.kind);
-    puts.chain(deletes).chain(expected).any(|kind| match kind {
-        Kind::Service | Kind::HostKey | Kind::Authority | Kind::Certificate => true,
-        Kind::Account
-        | Kind::Administrator
-        | Kind::ApiToken
-        | Kind::Storage
-        | Kind::Settings
-        | Kind::Group
-        | Kind::Role
-        | Kind::Ban => false,
-    })
+    let mut kinds = puts.chain(deletes).chain(expected);
+    kinds.any(|kind| [Kind::Service, Kind::HostKey, Kind::Authority, Kind::Certificate].contains(&kind))
 }
 
 /// What is known of a member.
