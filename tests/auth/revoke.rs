@@ -252,7 +252,7 @@ fn a_login_under_way_is_judged_by_what_holds_when_it_ends() {
             let ended = client.expect("ended");
             assert_eq!(ended["in_"], false, "{stop}, node {at}: a disabled account came in");
         }
-        assert_eq!(account.sessions(&shared, 0), Vec::<Value>::new(), "{stop}");
+        account.await_no_sessions(&shared, 0);
     }
 }
 
@@ -276,11 +276,7 @@ fn logins_that_race_with_a_change_leave_no_session_behind() {
         std::thread::sleep(std::time::Duration::from_millis(400));
         account.change(&shared, 0, json!({"enabled": false}));
         for at in [0, 1, 2] {
-            assert_eq!(
-                account.sessions(&shared, at),
-                Vec::<Value>::new(),
-                "as node {at} sees it"
-            );
+            account.await_no_sessions(&shared, at);
         }
     });
     assert_eq!(account.sessions(&shared, 0), Vec::<Value>::new());

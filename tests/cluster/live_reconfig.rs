@@ -42,7 +42,7 @@ fn disabling_an_account_on_one_node_ends_its_downloads_on_all() {
         assert_ne!(ended["ended"], "end of file", "{ended}");
     }
     assert!(answered < Duration::from_secs(3), "enforcing took {answered:?}");
-    assert_eq!(account.sessions(&shared, 1), Vec::<serde_json::Value>::new());
+    account.await_no_sessions(&shared, 1);
     for at in [0, 1, 2] {
         assert!(
             !Login::new(&shared, &account, at).works(),

@@ -137,6 +137,20 @@ impl Account {
         path
     }
 
+    /// Waits until node `at` lists no session of this account.
+    ///
+    /// A closed session stays listed until its connection has been torn down, which the client can notice first.
+    pub fn await_no_sessions(&self, cluster: &Cluster, at: usize) {
+        super::eventually("all sessions are closed", super::limits::ENFORCED, || {
+            let sessions = self.sessions(cluster, at);
+            if sessions.is_empty() {
+                Ok(())
+            } else {
+                Err(format!("node {at} still lists {sessions:?}"))
+            }
+        });
+    }
+
     /// Sessions of this account that node `at` knows of, on all nodes.
     pub fn sessions(&self, cluster: &Cluster, at: usize) -> Vec<Value> {
         let list = cluster.api(at).get("/api/v1/sessions").ok().json();
